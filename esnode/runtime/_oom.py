@@ -8,11 +8,11 @@ OOM_WARNING = (
 )
 
 
-def has_oom_kill(paths: Iterable[object]) -> bool:
-    """Return whether the OOM killer has ended a process in the cgroups at these paths."""
+def count_oom_kills(paths: Iterable[object]) -> int:
+    """Return how many processes the OOM killer has ended in the cgroups at these paths."""
+    count = 0
     for path in paths:
         for name in ("memory.events", "memory.oom_control"):  # cgroup v2 and v1
             with contextlib.suppress(OSError), open(f"{path}/{name}", encoding="ascii") as file:
-                if any(line.startswith("oom_kill ") and line.split()[1] != "0" for line in file):
-                    return True
-    return False
+                count += sum(int(line.split()[1]) for line in file if line.startswith("oom_kill "))
+    return count

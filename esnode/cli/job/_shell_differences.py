@@ -36,13 +36,6 @@ _PROMPTS = (
     r"(/dev/tty\b|-m +i?pdb\b)",
     r"\b((?:docker|podman) +run" + _REST + r"? -(?:it|ti))\b",
 )
-_DETACHES = (
-    _START
-    + r"((?:tmux +(?:-[LSf] +\S+ +)*new\S*|screen)"
-    + _REST
-    + r"? -\w*d\w*|setsid +-f|disown)\b",
-)
-_BACKGROUND = re.compile(r"(?m)^(.*[^&>|\s] *&) *(?:done\b.*)?$")
 _PRIVILEGED = (_START + r"(sudo|su|pkexec|doas) ",)
 _USES_SSH = (_START + r"(ssh|scp|sftp|git +(?:push|pull|fetch)) ", r"\b(git@[\w.-]+):")
 _FIXED_PORTS = (
@@ -135,20 +128,6 @@ def _without_terminal(spec: JobSpec, line: str, text: str) -> Iterator[str]:
         yield f"`{shortened(line)}` needs a terminal, which this job lacks. Add --interactive."
     elif not is_container and (code := _find(_PROMPTS, text)):
         yield f"`{code}` needs a keyboard, which this job lacks. If it runs, add --interactive."
-    if code := _find(_DETACHES, text) or _left_in_background(text):
-        yield (
-            f"the job ends when its command exits, and then stops what `{code}` has started. "
-            "Run the program in the foreground, or `wait` for it."
-        )
-
-
-def _left_in_background(text: str) -> str:
-    """Return a background command for which no later line waits."""
-    matches = list(_BACKGROUND.finditer(text))
-    has_trap = re.search(r"\btrap\b.*\bkill\b", text)  # the script ends its helpers by itself
-    if not matches or has_trap or re.search(r"\bwait\b|\bkill\b", text[matches[-1].end(1) :]):
-        return ""
-    return _quoted(matches[-1][1])
 
 
 def _find(patterns: Sequence[str], text: str) -> str:

@@ -452,6 +452,10 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("backup", f"on {job['backup_node']}"))
     elif job.get("unprotected_reason"):
         facts.append(("backup", f"unprotected: {job['unprotected_reason']}"))
+    if address := job.get("address"):
+        facts.append(("address", address))
+    if address := job.get("address"):
+        facts.append(("address", address))
     if models := job.get("models"):
         facts.append(("serves", f"{', '.join(models)} ({job['engine']})"))
     if job.get("replaces"):

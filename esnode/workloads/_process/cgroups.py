@@ -13,7 +13,6 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from cluster.base.structs import dataclass
-from esnode.runtime._oom import has_oom_kill as has_oom_kill
 from esnode.workloads._process.resource_limits import limit_tasks
 
 ROOT = Path("/sys/fs/cgroup")

@@ -120,6 +120,10 @@ class SupervisorState:
     """None if written by a version before 0.7.0."""
     written_monotonic_seconds: float | None = None
     written_unix_seconds: float | None = None
+    has_oom_kill: bool | None = None
+    """Whether the command's last start lost a process to the OOM killer; None before 0.12.0."""
+    abandoned: str = ""
+    """Describes the processes that were stopped because the command had exited."""
 
 
 class StateUnreadable(Exception):
@@ -150,7 +154,7 @@ def launched_workdir(folder: Path, job: Job) -> str | None:
         return None
 
 
-def _launched_environment(folder: Path, job: Job) -> dict[str, str] | None:
+def launched_environment(folder: Path, job: Job) -> dict[str, str] | None:
     """Return the environment of the job's last attempt here; None if unknown."""
     try:
         return dict(json.loads((folder / launch_file(job.epoch)).read_bytes())["environment"])
@@ -195,7 +199,7 @@ def launch_document(
     environment = own | environment  # a value that the user has set stays
     without_hook = dict(environment)
     if spec.is_instrumented:
-        environment |= training_hook(job, folder).environment(_launched_environment(folder, job))
+        environment |= training_hook(job, folder).environment(launched_environment(folder, job))
         environment[RESUME_ARGUMENTS] = "[]"
     container = container_command(spec.command)
     command = (
@@ -383,6 +387,8 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         started_monotonic_seconds=_seconds(document.get("started_monotonic_seconds")),
         written_monotonic_seconds=_seconds(document.get("written_monotonic_seconds")),
         written_unix_seconds=_seconds(document.get("written_at")),
+        has_oom_kill=document.get("has_oom_kill"),
+        abandoned=str(document.get("abandoned", "")),
     )
 
 

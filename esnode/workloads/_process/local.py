@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,7 @@ from cluster.base import system
 from cluster.base._reserve import reserve_of
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import replace
+from esnode.runtime._oom import count_oom_kills
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
@@ -311,7 +312,9 @@ class LocalProcesses:
             end=state.exit_reason if state.phase == "ended" else "",
             start_error=state.start_error,
             is_time_up=state.is_time_up,
-            is_out_of_memory=state.phase == "ended" and cgroups.has_oom_kill(paths),
+            is_out_of_memory=state.phase == "ended" and _has_oom_kill(state, paths),
+            may_survive_oom_kill=state.has_oom_kill is None,
+            abandoned=state.abandoned,
             cpu_seconds=use.cpu_seconds,
             memory_bytes=use.memory_bytes,
             output_bytes=max(state.output_bytes or 0, output_size(folder)),
@@ -333,7 +336,7 @@ class LocalProcesses:
     def _port_of(self, job: Job) -> int | None:
         """Read an attempt's port from its launch file, which outlives the agent."""
         if job.id not in self._launched_ports:
-            environment = launch._launched_environment(self._folder / job.id, job) or {}
+            environment = launch.launched_environment(self._folder / job.id, job) or {}
             port = str(environment.get(PORT_VARIABLE, ""))
             self._launched_ports[job.id] = int(port) if port.isdecimal() else None
         return self._launched_ports[job.id]
@@ -441,6 +444,11 @@ def _prepare_reserve(folder: Path, job: Job) -> None:
         is_instrumented = job.spec is not None and job.spec.is_instrumented
         size_bytes, inodes_count = _INSTRUMENTED_START_ROOM if is_instrumented else _START_ROOM
         reserve.make_room(size_bytes, inodes_count, kept_ratio=_RESERVE_KEPT_RATIO)
+
+
+def _has_oom_kill(state: launch.SupervisorState, paths: Sequence[Path]) -> bool:
+    """A supervisor before 0.12.0 does not record it."""
+    return count_oom_kills(paths) > 0 if state.has_oom_kill is None else state.has_oom_kill
 
 
 def _why_exit_not_persisted(folder: Path, state: launch.SupervisorState) -> str:

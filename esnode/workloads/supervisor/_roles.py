@@ -75,6 +75,14 @@ class ProcessRoles:
         """Whether the process is a shell with job control, for which it ignores SIGTSTP."""
         return self.is_shell(pid) and self._processes[pid].ignores(signal.SIGTSTP)
 
+    def ignores(self, pid: int, number: int) -> bool:
+        """Whether the process ignores this signal."""
+        return pid in self._processes and self._processes[pid].ignores(number)
+
+    def descends_from(self, pid: int, roots: set[int]) -> bool:
+        """Whether the process is one of these, or below one."""
+        return pid in self._processes and not roots.isdisjoint([pid, *self._above(pid)])
+
     def serves_files(self, pid: int) -> bool:
         """Whether the process is a FUSE daemon, such as the one that mounts an Apptainer image."""
         return pid in self._processes and _serves_files(pid, self._processes[pid])

@@ -18,9 +18,11 @@ import select
 import signal
 from typing import TYPE_CHECKING, Any
 
-from esnode.runtime._oom import OOM_WARNING, has_oom_kill
+from esnode.runtime._oom import OOM_WARNING, count_oom_kills
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads.supervisor import _requests
+from esnode.workloads.supervisor._abandoned import describe_abandoned, process_name
+from esnode.workloads.supervisor._container_memory import ContainerMemory
 from esnode.workloads.supervisor._roles import ProcessRoles
 from esnode.workloads.supervisor._system_state import is_system_stopping
 from esnode.workloads.supervisor._terminal import open_output
@@ -47,6 +49,8 @@ FENCE_SECONDS = 2.0
 RETRY_SECONDS = 1.0
 KILL_AGAIN_SECONDS = 0.5
 _SAVERS_POLL_SECONDS = 0.05
+_LINGER_SECONDS = 0.25
+"""After the command's own exit, processes that are ending anyway get this long to do so."""
 KEEP_OUTPUT_SECONDS = 10.0
 """Maximum age of the persisted output byte count."""
 _HEARTBEAT_SECONDS = 30.0
@@ -118,6 +122,8 @@ class JobSupervisor:
         """``exited``, ``stopped``, ``killed``, ``fenced`` or ``refused``; empty while running."""
         self.start_error = ""
         self.kill_at: float | None = None
+        self._linger_until: float | None = None
+        """When to stop the processes that have outlived the command."""
         self._deferred: dict[tuple[int, int], ProcessSet] = {}
         """Processes that get the stop signal later, each with the processes that it awaits."""
         self.restart_at: float | None = None
@@ -128,6 +134,11 @@ class JobSupervisor:
         if self._stop_after_seconds is not None:
             self.time_up_at = self._launched_at + float(self._stop_after_seconds)
         self._session_pids: set[int] = set()
+        self._abandoned: dict[int, str] = {}
+        """The name of each process that was stopped because the command had exited."""
+        self._earlier_oom_kills = 0
+        """Before the last start of the command. A restart repeats the killed process's work."""
+        self._container_memory: ContainerMemory | None = None
         self._settled_at: float | None = None
         """When an exit counts as the job's own, unless a shutdown shows until then."""
         self._is_restart_refused = False
@@ -160,6 +171,8 @@ class JobSupervisor:
             "output_lost_bytes_total": 0,
             "is_proved_empty": False,
             "trouble": "",
+            "has_oom_kill": False,
+            "abandoned": "",
         }
 
     def run(self) -> None:
@@ -228,6 +241,7 @@ class JobSupervisor:
         due = [
             self.fence_at,
             self.kill_at,
+            self._linger_until,
             self.restart_at,
             self.persist_at,
             self.time_up_at,
@@ -283,6 +297,10 @@ class JobSupervisor:
             if not has_exited or self.wants_restart(os.waitstatus_to_exitcode(self.status or 0)):
                 self.state["is_time_up"] = True
                 self.end("stopped")
+        if self._linger_until is not None and now >= self._linger_until:
+            self._linger_until = None
+            if self.kill_at is None:
+                self.send_stop_signal()
         self._signal_deferred()
         if self.kill_at is not None and now >= self.kill_at:
             self.kill()
@@ -322,6 +340,11 @@ class JobSupervisor:
         self.status = None
         self.stop_reason = ""
         self.kill_at = None
+        self._abandoned = {}
+        self._earlier_oom_kills = count_oom_kills(self.cgroup.paths)
+        self.state.update(has_oom_kill=False, abandoned="")
+        if self.launch["stop"].get("is_signalled_by_agent"):  # the command runs a container
+            self._container_memory = ContainerMemory(self.launch["job"])
         try:
             pid = self.fork()
         except OSError as error:
@@ -331,6 +354,8 @@ class JobSupervisor:
             return
         if resume := self.launch.get("resume"):
             resume["has_started"] = True
+        if self._container_memory:
+            self._container_memory.start()
         self.main_pid = pid
         self.began = monotonic_seconds()
         self.state.update(
@@ -428,11 +453,32 @@ class JobSupervisor:
         if shells := {pid: near[pid] for pid in deferred if roles.is_shell(pid)}:
             signal_each(shells, signal.SIGSTOP)
         earlier_pids = _all_pids()
+        self._note_abandoned(near)
         self.ask({pid: ticks for pid, ticks in near.items() if pid not in deferred})
         # This search comes after the first signals, because a hung process delays it.
         further = self.find_by_environment(near)
+        self._note_abandoned(further)
         self.ask({pid: ticks for pid, ticks in further.items() if pid in earlier_pids})
         self.kill_at = monotonic_seconds() + self.grace_seconds
+
+    def _note_abandoned(self, found: ProcessSet, *, is_kill: bool = False) -> None:
+        """Remember the processes that are about to be stopped, if the command has exited by itself.
+
+        Helpers that end with the command anyway do not count, unless they have to be killed.
+        """
+        if self.stop_reason != "exited":
+            return
+        roles = ProcessRoles(found, self.environments)
+        for pid in found:
+            is_helper = (
+                is_log_filter(pid)
+                or roles.is_worker(pid)
+                or roles.serves_files(pid)
+                or roles.ignores(pid, self.stop_signal)
+            )
+            is_session = roles.descends_from(pid, self._session_pids)
+            if (is_kill or not is_helper) and not is_session and (name := process_name(pid)):
+                self._abandoned[pid] = name
 
     def _signal_deferred(self) -> None:
         """Signal the processes whose savers have all exited."""
@@ -460,6 +506,8 @@ class JobSupervisor:
         """Kill all processes and schedule a repeat."""
         if self.stop_reason == "stopped":
             self.stop_reason = "killed"
+        if self.stop_reason == "exited":
+            self._note_abandoned(self.find_by_cgroup_and_ancestry(), is_kill=True)
         kill_everyone(self.cgroup, self.find_processes)
         self.kill_at = monotonic_seconds() + KILL_AGAIN_SECONDS
 
@@ -482,7 +530,8 @@ class JobSupervisor:
         self.status = status
         if not self.stop_reason:
             self.stop_reason = "exited"
-        if self.kill_at is None:
+            self._linger_until = monotonic_seconds() + _LINGER_SECONDS
+        elif self.kill_at is None:
             self.send_stop_signal()
 
     def finish_if_no_process_remains(self) -> None:
@@ -493,7 +542,7 @@ class JobSupervisor:
             self.started()
         self.read_output(is_last=True)
         status = self.status
-        self.kill_at = None
+        self.kill_at = self._linger_until = None
         code = os.waitstatus_to_exitcode(status)
         if self._terminal:
             self._terminal.finish(code, self.start_error)
@@ -547,13 +596,14 @@ class JobSupervisor:
         self.failures += 1
         self.restart_at = monotonic_seconds() + min(pause, longest)
         self.status = None
+        self._report_losses()
         self.state.update(phase="waiting", main=None, exit=self.exit_of(code))
         self.persist()
 
     def record_end(self, code: int | None) -> None:
         """Record that the job has ended and no process remains."""
-        if has_oom_kill(self.cgroup.paths):
-            self.output.write(f"esnode: {OOM_WARNING}\n".encode())
+        if self.state["phase"] != "waiting":  # else the last start is reported already
+            self._report_losses()
         self.output.finish()
         self._note_time()
         self.state.update(
@@ -564,6 +614,20 @@ class JobSupervisor:
             is_proved_empty=True,
         )
         self.persist()
+
+    def _report_losses(self) -> None:
+        """Log and record the processes that the kernel or this supervisor took from the command."""
+        has_oom_kill = count_oom_kills(self.cgroup.paths) > self._earlier_oom_kills
+        if self._container_memory:
+            self._container_memory.close()
+            has_oom_kill = has_oom_kill or self._container_memory.has_oom_kill
+        abandoned = describe_abandoned(list(self._abandoned.values()))
+        self.state.update(has_oom_kill=has_oom_kill, abandoned=abandoned)
+        if has_oom_kill:
+            self.output.write(f"esnode: {OOM_WARNING}\n".encode())
+        if abandoned:
+            advice = "If they should finish, make the command wait for them"
+            self.output.write(f"esnode: the command exited, and {abandoned}. {advice}.\n".encode())
 
     def _note_time(self) -> None:
         self.state.update(written_at=unix_seconds(), written_monotonic_seconds=monotonic_seconds())

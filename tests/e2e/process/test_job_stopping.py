@@ -98,6 +98,8 @@ def test_model_server_on_its_own_port_is_probed_scraped_and_drained(place):
         )
         wait_until(lambda: jobs(agent)[job]["models"] == ["m"], seconds=60, why="it is scraped")
         address = json.loads(order(agent, "show", "--json", job))["address"]
+        assert address in order(agent, "show", job)
+        assert address in order(agent, "show", job)
         socket.create_connection(("127.0.0.1", int(address.rpartition(":")[2]))).close()
 
         order(agent, "stop", job)

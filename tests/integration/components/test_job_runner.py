@@ -16,6 +16,7 @@ from structlog.testing import capture_logs
 
 from cluster.base.durable import StorageError
 from esnode.power.gate import PowerGate
+from esnode.runtime._oom import count_oom_kills
 from esnode.workloads._inventory.metering import JobUsage
 from esnode.workloads._model import retention
 from esnode.workloads._model.ids import JobId
@@ -24,7 +25,7 @@ from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.outcome import attempt_end_record
 from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
 from esnode.workloads._model.retention import run_retention
-from esnode.workloads._process import cgroups, launch, local, runner
+from esnode.workloads._process import launch, local, runner
 from esnode.workloads._process.adapters import AttemptStatus, JobAllocation
 from esnode.workloads._process.local import LocalProcesses
 from esnode.workloads._process.runner import JobRunner, RunnerDependencies
@@ -243,7 +244,7 @@ def test_out_of_memory_kill_names_the_memory_limit(tmp_path: Path, file: str, ki
     (tmp_path / file).write_text(f"oom_kill_disable 0\noom_kill {kills}\n")
     status = AttemptStatus(
         is_supervised=False, is_running=False, is_ended=True, exit_signal=9, end="exited",
-        is_out_of_memory=cgroups.has_oom_kill([tmp_path]),
+        is_out_of_memory=count_oom_kills([tmp_path]) > 0,
     )  # fmt: skip
     job = Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=replace(SPEC, memory_bytes=100 * 2**20))
 
@@ -251,24 +252,42 @@ def test_out_of_memory_kill_names_the_memory_limit(tmp_path: Path, file: str, ki
     assert runner._end_of(status, job).reason == f"ended by signal 9{suffix}"
 
 
-@pytest.mark.parametrize("kills", [0, 1])
-def test_log_names_a_killed_process_although_the_job_succeeds(tmp_path: Path, kills: int) -> None:
+def run_with_oom_counter(tmp_path: Path, script: str, **fields) -> tuple[AttemptStatus, list[str]]:
+    """Run a script that can write its cgroup's OOM counter at `$0`. Return its end and its log."""
     group = tmp_path / "cgroup"
     group.mkdir()
-    script = f"echo trained; echo oom_kill {kills} > {group}/memory.events"
     with bench(tmp_path / "jobs", "none") as made:
-        job = made.job("sh", "-c", script)
+        job = made.job("sh", "-c", script, f"{group}/memory.events", **fields)
         made.prepare(job)
         command = made.supervisor_command(job)
         document = json.loads(Path(command[-1]).read_text())
         document["cgroup"]["paths"] = [str(group)]
         Path(command[-1]).write_text(json.dumps(document))
         subprocess.run(command, check=True)
+        return made.wait_for_end(job), made.output(job).splitlines()
 
-        assert made.wait_for_end(job).exit_code == 0
-        first, *warnings = made.path(job, "output.log").read_text().splitlines()
-    assert first == "trained"
+
+@pytest.mark.parametrize("kills", [0, 1])
+def test_log_names_a_killed_process_although_the_code_is_0(tmp_path: Path, kills: int) -> None:
+    status, (first, *warnings) = run_with_oom_counter(
+        tmp_path, f"echo trained; echo oom_kill {kills} > $0"
+    )
+
+    assert (status.exit_code, status.is_out_of_memory, first) == (0, bool(kills), "trained")
+    assert not status.may_survive_oom_kill
     assert [line.startswith("esnode: out of memory") for line in warnings] == [True] * kills
+
+
+@pytest.mark.parametrize("kills", [1, 2])
+def test_kill_before_a_restart_does_not_count(tmp_path: Path, kills: int) -> None:
+    script = f"[ -e $0 ] || {{ echo oom_kill 1 > $0; exit 137; }}; echo oom_kill {kills} > $0"
+
+    status, log = run_with_oom_counter(
+        tmp_path, script, restart={"policy": "on-failure", "backoff": "1s"}
+    )
+
+    assert (status.restarts, status.exit_code, status.is_out_of_memory) == (1, 0, kills == 2)
+    assert len(log) == kills
 
 
 async def test_requeue_does_not_override_a_users_stop(journal: JobJournal) -> None:

@@ -15,7 +15,7 @@ from tests.support.harness.agents import wait_until
 IMAGE = "localhost/box"
 _CONFIG = """
 [containers]
-cgroups = "disabled"
+cgroups = "{cgroups}"
 netns = "none"
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
 [engine]
@@ -28,7 +28,11 @@ tmp_dir = "{folder}/tmp"
 _STORAGE = '[storage]\ndriver = "vfs"\ngraphroot = "{folder}/images"\nrunroot = "{folder}/run"\n'
 # The engine shares the agents' PID namespace, as on a real node, but none of the host's state.
 _SERVE = """
-mount -t tmpfs none /run && mount -t tmpfs none /sys/fs/cgroup &&
+if [ "$0" = disabled ]; then mount -t tmpfs none /sys/fs/cgroup || exit
+# crun supports either version of cgroups, but not both at once.
+elif [ -d /sys/fs/cgroup/unified ]; then mount -t tmpfs none /sys/fs/cgroup/unified
+fi
+mount -t tmpfs none /run &&
 tar -c -C root . | podman import --quiet - localhost/box >/dev/null &&
 exec podman system service --time 0 "$DOCKER_HOST"
 """
@@ -62,19 +66,20 @@ class Engine:
 
 
 @contextlib.contextmanager
-def container_engine(folder: Path):
+def container_engine(folder: Path, *, has_cgroups: bool = False):
     """Run the Podman service. `folder` needs a short path, because it holds sockets."""
     missing = [name for name in ("docker", "podman", "crun", "busybox") if not shutil.which(name)]
     if missing or os.geteuid() != 0:
         pytest.skip("needs root, a Docker client, podman, crun and busybox-static")
     if subprocess.run(["unshare", "--mount", "true"], check=False).returncode:
         pytest.skip("needs mount namespaces")
+    cgroups = "enabled" if has_cgroups else "disabled"
     programs = folder / "root" / "bin"
     programs.mkdir(parents=True)
     shutil.copy(shutil.which("busybox"), programs)
-    for name in ("sh", "sleep", "env", "cat", "touch"):
+    for name in ("sh", "sleep", "env", "cat", "touch", "tail"):
         (programs / name).symlink_to("busybox")
-    (folder / "containers.conf").write_text(_CONFIG.format(folder=folder))
+    (folder / "containers.conf").write_text(_CONFIG.format(folder=folder, cgroups=cgroups))
     (folder / "storage.conf").write_text(_STORAGE.format(folder=folder))
     socket = folder / "engine.sock"
     variables = {
@@ -89,7 +94,7 @@ def container_engine(folder: Path):
         "CONTAINERS_STORAGE_CONF": str(folder / "storage.conf"),
     }
     with subprocess.Popen(
-        ["unshare", "--mount", "sh", "-c", _SERVE], cwd=folder, env=environment
+        ["unshare", "--mount", "sh", "-c", _SERVE, cgroups], cwd=folder, env=environment
     ) as process:
         engine = Engine(process, variables)
         try:

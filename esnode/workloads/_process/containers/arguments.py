@@ -66,6 +66,8 @@ def run_arguments(
     options += [Option("--env", name) for name in names if name in environment]
     if job.spec.memory_bytes and not command.values("-m", "--memory"):
         options.append(Option("--memory", str(job.spec.memory_bytes)))
+        if not command.values("--memory-swap"):  # the default allows as much swap again
+            options.append(Option("--memory-swap", str(job.spec.memory_bytes)))
     options += _users_options(command, gpus, environment)
     # The last value wins, so the user cannot override these.
     if job.spec.restart_policy != "never":
