@@ -5,6 +5,7 @@ import os
 import subprocess
 from contextlib import ExitStack
 
+import psutil
 import pytest
 
 from esnode._instrument import read_status
@@ -221,3 +222,54 @@ def test_trainer_survives_shortage_preemption_heat_and_drain_with_the_same_weigh
         log = job.finish(last)
         assert printed_steps(log) == list(range(1, 601))
         assert printed_weights(log) == job.undisturbed_weights() != []
+
+
+@pytest.mark.slow
+def test_training_behind_tee_survives_a_stop_and_a_kill(tmp_path):
+    training = training_environment()
+    command = training.command(
+        "alone", TRAINER, "--steps=200", "--step-seconds=1", "--fast-file=fast"
+    )
+    variables = [f"--env={name}={value}" for name, value in training.variables.items()]
+
+    def steps():
+        return printed_steps(rack.run("job", "logs", "train", "--tail", "all"))
+
+    def wait_for_new_step():
+        count = len(steps())
+        wait_until(lambda: len(steps()) > count, seconds=600, why="a step")
+
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack, ("--jobs-to-peers=false",))
+        rack.names = (ONE,)
+        rack.form()
+        rack.run(
+            *("job", "submit", "--name=train", "--instrument", "--checkpoint=out", *variables),
+            *(
+                f"--workdir={rack.folder}",
+                "--",
+                "bash",
+                "-c",
+                '"$@" | tee log; echo >>published',
+                "-",
+                *command,
+            ),
+        )
+        wait_for_new_step()
+        rack.run("job", "stop", "train")
+        saved_step = steps()[-1]
+        assert not (rack.folder / "published").exists()
+
+        rack.run("job", "resume", "train")
+        wait_for_new_step()
+        shell = psutil.Process(json.loads(rack.run("job", "show", "--json", "train"))["main_pid"])
+        next(child for child in shell.children() if child.name() != "tee").kill()
+        assert "a training did not finish" in rack.run("job", "wait", "train")
+
+        earlier_count = len(steps())
+        (rack.folder / "fast").touch()
+        rack.run("job", "resume", "train")
+        wait_until(lambda: steps()[-1] == 200, seconds=600, why="the last step")
+        assert "did not finish" not in rack.run("job", "wait", "train")
+        assert steps()[earlier_count] > saved_step
+        wait_until(lambda: not list(rack.folder.glob("out/.esnode")), seconds=60, why="clean-up")
