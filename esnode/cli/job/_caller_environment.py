@@ -62,7 +62,8 @@ def caller_environment(
     variables = whole_environment()
     asked_for: set[str] = set()
     if container := container_command(command):
-        asked_for = {"XDG_RUNTIME_DIR", *container.values("-e", "--env")} - {*_SET_BY_AGENT}
+        asked_for = {"XDG_RUNTIME_DIR", *container.values("-e", "--env")}
+        asked_for -= {*_SET_BY_AGENT, *assigned_variables(os.environ)}
         variables = {
             name: value
             for name, value in variables.items()

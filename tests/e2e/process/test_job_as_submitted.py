@@ -238,6 +238,18 @@ def test_too_many_names_of_nodes_are_refused_with_their_cause(rack, tmp_path):
     assert "--node or placement.nodes lists 99,999 names" in done.stderr
 
 
+def test_a_variable_reaches_the_job_whatever_its_bytes(rack, user, tmp_path):
+    script = "import os; print(os.environb[b'a.\\xff'], os.environb[b'LATIN'])"
+    words = ("job", "submit", "--parsable", f"--node={THERE}", "--", sys.executable, "-c", script)
+    variables = ("env", os.fsdecode(b"a.\xff=1"), os.fsdecode(b"LATIN=caf\xe9\n\x1b"))
+
+    done = run_esnode(tmp_path, f"--state-dir={rack.state_dir(HERE)}", *words, within=variables)
+
+    assert done.returncode == 0, done.stderr
+    assert user.final_log(done.stdout.strip(), THERE) == "b'1' b'caf\\xe9\\n\\x1b'\n"
+    assert "LATIN" in user.job("show", "--json", done.stdout.strip()).stdout
+
+
 def test_conda_activate_is_named_and_its_remedy_works(user, tmp_path):
     conda = tmp_path / "conda"
     conda.write_text("#!/bin/sh\n[ $2 = hook ] && echo 'conda() { active=$2; }'")

@@ -94,7 +94,12 @@ def test_log_keeps_its_name_as_typed(folder, capsys, name, is_warned):
 def test_job_passes_on_a_port_only_if_its_user_chose_it(monkeypatch, variables, passed_port):
     monkeypatch.setattr(os, "environ", variables)
 
-    for passed in caller_environment(["sh", "-c", "echo $MASTER_PORT"]).passed, whole_environment():
+    commands = ["true"], ["docker", "run", "-e", "MASTER_PORT", "-e", "PET_MASTER_PORT", "image"]
+
+    for passed in (
+        *(caller_environment(command).passed for command in commands),
+        whole_environment(),
+    ):
         assert passed.get("MASTER_PORT") == passed_port
         assert "PET_MASTER_PORT" not in passed
 
