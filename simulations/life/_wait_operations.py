@@ -1,5 +1,6 @@
 """A user waits for a sweep. The wait's result is compared with what the processes did."""
 
+import re
 import time
 from collections import deque
 from collections.abc import Callable
@@ -63,7 +64,7 @@ def sweep(life: Cluster, node: str, selection: str, failure: str, fault: str) ->
         "recover": [runs.destroy_a_node, partial(operations.recover, life, login.name)],
     }
     outcome = runs.wait_during(selection, faults.get(fault, []), is_last_failure=failure == "last")
-    runs.check(outcome)
+    runs.check(outcome, covers_other_jobs=selection == "me")
     runs.clear()
 
 
@@ -165,7 +166,7 @@ class _Sweep:
         finally:
             patch("time:sleep", real_sleep)
 
-    def check(self, outcome: Outcome | None) -> None:
+    def check(self, outcome: Outcome | None, *, covers_other_jobs: bool) -> None:
         """Compare the wait's outcome with the true results. The runs overlap, so all count."""
         life = self._life
         unfinished = self._unfinished()
@@ -178,6 +179,8 @@ class _Sweep:
             life.fail("true-wait", f"the wait exits with 0 before the end of {unfinished}")
         elif outcome.exit_code == 0 and failed:
             life.fail("true-wait", f"the wait exits with 0, but {failed} failed")
+        elif outcome.exit_code and covers_other_jobs and self._blames_other_job(outcome):
+            life.trace("a job of an earlier operation did not succeed")
         elif hidden := [label for label in failed if self._ids[label] not in outcome.output]:
             life.fail("true-wait", f"the wait does not name the failure of {hidden}")
         elif outcome.exit_code and unfinished and self._has_lost_a_node:
@@ -186,6 +189,10 @@ class _Sweep:
             life.fail("refused-wait", f"the wait exits with {outcome.exit_code}: {outcome.error}")
         else:
             life.trace("the wait was true")
+
+    def _blames_other_job(self, outcome: Outcome) -> bool:
+        blamed = re.findall(r"\((\w{26})\)(?:: (?!succeeded)| is unknown)", outcome.output)
+        return not set(blamed) <= set(self._ids.values())
 
     def clear(self) -> None:
         """Cancel what is left, so that no later step finds a run in its way."""

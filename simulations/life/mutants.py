@@ -10,6 +10,7 @@ import trio.lowlevel
 
 from cluster.base.structs import replace
 from esnode.power._mode import NOT_SET
+from esnode.sdk._work.run_selection import RunSelection
 from esnode.workloads._model.records import Result
 from simulations.life.sandbox import _do_nothing, patch
 
@@ -417,13 +418,15 @@ MUTANTS: Mapping[str, Mutant] = {
     "wait-covers-one-job": Mutant(
         summary="a wait for a name ends with the first job of that name",
         inject=lambda: patch(
-            "esnode.sdk._work.wait_selection:_meant_jobs",
-            lambda jobs: sorted(jobs, key=lambda job: job.row["id"])[-1:],
+            "esnode.sdk._work.wait_selection:select_runs",
+            lambda runs, *_, **__: RunSelection(sorted(runs)[-1:], {}, []),
         ),
     ),
     "wait-hides-failures": Mutant(
-        summary="a wait does not name a job that failed before the wait began",
-        inject=_returning("esnode.sdk._work.wait_selection:_failures_left_out", []),
+        summary="a wait leaves out a job that failed before the wait began",
+        inject=lambda: patch(
+            "esnode.sdk._work.run_selection:_correction", lambda failure, runs, _: runs[-1]
+        ),
     ),
     "wait-stays-on-one-node": Mutant(
         summary="a wait does not search for a job whose node is silent",

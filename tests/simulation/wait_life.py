@@ -187,6 +187,20 @@ def node_goes_after_its_job(lab):
     assert lab.run("n1", "job wait long short").exit_code == 0
 
 
+def node_goes_before_the_wait(lab):
+    """The result of a recent job is unknown if its node has gone down since. The wait says so."""
+    early = lab.submit("n1", "early", "--node n2", seconds=10)
+    lab.end(early)
+    operations.down(lab.life, "n2", "stop")
+    lab.life.loop.sleep(20)
+    lab.end_later(5, lab.submit("n1", "late"))
+
+    done = lab.run("n1", "job wait --me")
+
+    assert (done.exit_code, f"({early}) is unknown" in done.output) == (3, True)
+    assert lab.run("n1", "job wait late").exit_code == 0
+
+
 def job_lost_with_its_node(lab):
     """`job wait` returns if its job could run only on a node that has been removed."""
     pinned = lab.submit("n2", "pinned", "--node n2")
@@ -343,6 +357,7 @@ SCENARIOS = (
     many_of_one_name,
     job_on_a_silent_node,
     node_goes_after_its_job,
+    node_goes_before_the_wait,
     job_lost_with_its_node,
     own_agent_has_just_started,
     status_with_a_silent_member,
