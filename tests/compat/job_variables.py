@@ -62,7 +62,8 @@ class JobEnvironments:
         folder = self._agent.state_dir.parent
         (folder / "job.json").write_text(json.dumps({"name": "probe"} | fields))
         words = (f"--state-dir={self._agent.state_dir}", "job", "submit", "--json", "job.json")
-        done = run_esnode(folder, *words, **self._environment)
+        login = {"HOME": pwd.getpwuid(os.getuid()).pw_dir}
+        done = run_esnode(folder, *words, **login | self._environment)
         assert done.returncode == 0, done.stderr
         job = json.loads(done.stdout)["id"]
         wait_for(self._agent, job, "succeeded")

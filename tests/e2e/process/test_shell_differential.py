@@ -157,6 +157,6 @@ def test_job_show_names_the_files_in_a_private_directory(user):
         kept, private = order(agent, "show", "kept"), order(agent, "show", "private")
 
     assert re.search(rf"directory +{agent.state_dir.parent}\n", kept)
-    assert re.search(rf"{agent.state_dir}/jobs/\w+/work \(private, .*, with model.pt\)", private)
+    assert re.search(rf"{agent.state_dir}/jobs/\w+/work \(private, with model.pt\)", private)
     assert "STATE_DIR" not in private
     assert "_FOR_ESNODE" not in private
