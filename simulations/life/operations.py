@@ -448,7 +448,7 @@ def submit(life: Cluster, node: str, job: str, watts: int) -> None:
         expected.time_limit_seconds = _TIME_LIMITS_SECONDS[job]
         options += f" --time {_TIME_LIMITS_SECONDS[job]}s"
     if job in _SAVING_JOBS:
-        options += f" --checkpoint {_CHECKPOINT_FOLDER}"
+        options += f" --private-workdir --checkpoint {_CHECKPOINT_FOLDER}"
     expected.is_excused = life.run(server, f"job submit {options} -- true").exit_code != 0
 
 
