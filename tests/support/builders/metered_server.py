@@ -93,7 +93,7 @@ class MeteredServer:
             if not self.has_meter:
                 snapshot = replace(snapshot, power=PowerState())
             self.devices.record_loads(device_loads(snapshot), self.now)
-            self.tracker.observe(snapshot, self.devices, is_settled=False, now=self.now)
+            self.draw = self.tracker.observe(snapshot, self.devices, is_settled=False, now=self.now)
             self.sources.append(self.tracker.feedback_source)
 
     def burst(self, count):

@@ -91,3 +91,15 @@ def test_distrusted_meter_publishes_no_line():
     server.run(10)
 
     assert "slope" not in server.tracker.describe_meter(server.devices, server.now)
+
+
+def test_draw_is_unconfirmed_only_until_the_reserve_covers_the_meter():
+    server = MeteredServer(rest_watts=TRUE_WATTS)
+    server.crash()
+
+    server.other_watts = TRUE_WATTS + 600
+    server.run(40)
+    assert server.draw.source == "unconfirmed"
+    server.run(900)
+
+    assert (server.draw.source, server.draw.is_estimated) == ("dcmi", False)
