@@ -165,7 +165,9 @@ def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_f
     def scheduler():
         return agent.get("/v1/scheduler").json()
 
-    for environment in (release.environment, {}, release.environment):
+    # The port hides the names of jobs until Slurm has said that they are public.
+    upgraded = {"ESNODE_NAMES_VISIBLE_TO": "127.0.0.1"}
+    for environment in (release.environment, upgraded, release.environment):
         with running_agent(
             tmp_path, "--scheduler=slurm", PATH=str(tmp_path), **environment
         ) as agent:
