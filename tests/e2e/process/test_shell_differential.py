@@ -139,7 +139,10 @@ def test_a_job_does_what_the_shell_does_or_its_submission_says_why_not(user, nam
     in_job, notes = user.run(case, as_job=True)
 
     assert in_shell[0] == {True}, in_shell[1]
-    if case.note:
+    if case.logged:
+        (log,) = in_job[1]
+        assert case.logged in log
+    elif case.note:
         assert [note for note in notes if case.note in note], notes
         assert in_job != in_shell
     else:

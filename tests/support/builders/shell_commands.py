@@ -21,6 +21,8 @@ class Case(NamedTuple):
     """The start of a hint that `job submit` must print, although the job behaves as
     in the shell.
     """
+    logged: str = ""
+    """Text by which the job's log, and not its submission, explains a difference."""
 
 
 _MEET = """
@@ -144,10 +146,10 @@ DEVELOPED_WITH = {
     "process substitution": Case("RUN cat <(echo a)", "only in your shell"),
     "prompt": Case("yes | RUN python3 confirm.py", "no standard input"),
     "workers": Case("RUN bash sweep.sh"),
-    "forgotten background": Case("RUN bash forgets.sh; sleep 2", "foreground"),
+    "forgotten background": Case("RUN bash forgets.sh; sleep 2", logged="still running"),
     "tmux": Case(
         "RUN tmux -S $MEETING/tmux new -d 'sleep 1; touch late'; sleep 2",
-        "foreground",
+        logged="still running",
         needs="tmux",
     ),
     "temporary directory": Case("mkdir tmp; TMPDIR=$PWD/tmp RUN bash scratch.sh"),
@@ -162,7 +164,7 @@ CHOSEN_AFTERWARDS = {
         "PORT=$DEFAULT_PORT RUN bash dist_train.sh 1", "fixed port", is_twice=True
     ),
     "random port": Case("RUN bash random_port.sh", is_twice=True),
-    "nohup, then a message": Case("RUN bash detached.sh; sleep 2", "foreground"),
+    "nohup, then a message": Case("RUN bash detached.sh; sleep 2", logged="still running"),
     "helper that a trap ends": Case("RUN bash cleans_up.sh"),
     "tee": Case("RUN bash logged.sh"),
     "login shell with SBATCH lines": Case("RUN ./login.sh", advice="#SBATCH lines are ignored"),
