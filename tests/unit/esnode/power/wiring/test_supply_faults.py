@@ -27,7 +27,9 @@ def rows(*states, name="PS{} Status"):
 
 
 class Node:
-    """An agent's collector and its record of failed supplies, on a BMC with no other sensors."""
+    """An agent's collector and its record of failed supplies."""
+
+    other_sensors = "Sys Power | 77h | ok | 7.1 | 2400 Watts\n"
 
     def __init__(self, *texts):
         self.faults = None
@@ -41,8 +43,9 @@ class Node:
         self._collector = IpmiCollector(run=self._run)
 
     def _run(self, command, deadline_seconds):
-        is_supplies = tuple(command[-3:]) == SUPPLIES_COMMAND
-        return self._outcome if is_supplies else ProcessOutcome(exit_status=0, output="", errors="")
+        if tuple(command[-3:]) == SUPPLIES_COMMAND:
+            return self._outcome
+        return ProcessOutcome(exit_status=0, output=self.other_sensors, errors="")
 
     def poll(self, text, exit_status=0):
         self._outcome = ProcessOutcome(exit_status=exit_status, output=text, errors="")
@@ -68,6 +71,15 @@ def test_listing_that_ends_in_an_error_repairs_no_other_supply(text):
     node.poll(text, exit_status=1)
 
     assert node.failed_count() == 2
+
+
+def test_repair_shows_on_a_bmc_without_any_other_sensor():
+    node = Node(rows(*TWO_FAILED))
+    node.other_sensors = ""
+
+    node.poll(rows(*[OK] * 6))
+
+    assert node.faults is None
 
 
 def test_error_after_some_supplies_is_reported():
