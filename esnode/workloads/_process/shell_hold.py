@@ -5,7 +5,7 @@ would publish a half-trained model, or delete the checkpoint. So the agent suspe
 SIGSTOP before it requests the save, and the shell gets the stop signal after the save. An earlier
 stop signal would run the shell's EXIT trap during the save.
 
-A *saver* is a process that is asked to save.
+A *saver* is a process that is asked to save. `xargs` counts as a shell here.
 """
 
 import os
@@ -51,7 +51,7 @@ def plan_hold(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> ShellH
     shells = tuple(
         (process.pid, process.start_ticks)
         for process in ancestors
-        if roles.is_shell(process.pid) and not roles.is_interactive_shell(process.pid)
+        if roles.runs_next_command(process.pid) and not roles.is_interactive_shell(process.pid)
     )
     if not shells:
         return None

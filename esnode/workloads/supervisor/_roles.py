@@ -20,7 +20,7 @@ _SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh")
 _LAUNCHERS = (
     "torchrun", "pt_elastic", "accelerate", "deepspeed", "mpirun", "mpiexec", "prterun", "orterun",
     "uv", "uvx", "pixi", "conda", "mamba", "micromamba", "poetry", "pdm", "hatch",
-    "make", "timeout", "tini", "docker-init", "catatonit", "dumb-init",
+    "make", "xargs", "timeout", "tini", "docker-init", "catatonit", "dumb-init",
 )  # fmt: skip
 """Process names. PyTorch renames its launcher to `pt_elastic`."""
 _WORKERS = ("pt_data_worker", "torch_shm_manag", "wandb-core")
@@ -70,6 +70,11 @@ class ProcessRoles:
     def is_shell(self, pid: int) -> bool:
         """Whether the process is a shell."""
         return pid in self._processes and self._processes[pid].is_shell
+
+    def runs_next_command(self, pid: int) -> bool:
+        """Whether the process starts its next command as soon as its child has exited."""
+        process = self._processes.get(pid)
+        return process is not None and (process.is_shell or process.name == "xargs")
 
     def is_interactive_shell(self, pid: int) -> bool:
         """Whether the process is a shell with job control, for which it ignores SIGTSTP."""

@@ -450,7 +450,7 @@ class JobSupervisor:
         for pid, savers in deferred.items():
             self._deferred[pid, near[pid]] = {saver: near[saver] for saver in savers}
         # A running shell would start its next command as soon as the saver exits.
-        if shells := {pid: near[pid] for pid in deferred if roles.is_shell(pid)}:
+        if shells := {pid: near[pid] for pid in deferred if roles.runs_next_command(pid)}:
             signal_each(shells, signal.SIGSTOP)
         earlier_pids = _all_pids()
         self._note_abandoned(near)
@@ -626,7 +626,7 @@ class JobSupervisor:
         if has_oom_kill:
             self.output.write(f"esnode: {OOM_WARNING}\n".encode())
         if abandoned:
-            advice = "If they should finish, make the command wait for them"
+            advice = "To let background processes finish, make the command wait for them"
             self.output.write(f"esnode: the command exited, and {abandoned}. {advice}.\n".encode())
 
     def _note_time(self) -> None:

@@ -50,6 +50,7 @@ WRAPPERS = {
     "nested": f'sh -c \'"$@"; {NEXT}\' - "$@"; {NEXT}',
     "background": f'"$@" & wait; {NEXT}',
     "launcher": f'timeout 600 "$@"; {NEXT}',
+    "xargs": f'echo 1 | xargs "$@"; {NEXT}',
 }
 
 
@@ -104,6 +105,20 @@ def test_trap_runs_after_the_save(jobs, trap, style):
     jobs.wait_for_end(job)
     assert "published" not in jobs.output(job)
     assert jobs.path(job, "work/copy/last.pt").read_text() == "weights\n"
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
+def test_xargs_starts_no_further_run_after_a_save_for_a_stop(jobs, style):
+    job = start(jobs, 'exec xargs -n 1 "$@" <<< "first second"', style)
+    save(jobs, job)
+    jobs.wait_for_output(job, "saved")
+    assert is_suspended(jobs.main_pid(job))
+
+    jobs.adapter.stop(job)
+
+    status = jobs.wait_for_end(job)
+    assert (status.end, status.checkpoint.is_saved) == ("stopped", True)
+    assert jobs.output(job).splitlines().count("training") == 1
 
 
 def test_crash_during_the_save_is_reported_although_the_shell_hides_it(jobs):
