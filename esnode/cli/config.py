@@ -22,6 +22,7 @@ from esnode.config.load import (
     SYSTEM_FILE,
     ConfigError,
     LoadedConfig,
+    current_directory,
     distrusted_file,
     find_file,
     load,
@@ -269,16 +270,16 @@ def _is_public(file: Path) -> bool:
 
 
 def _file_to_edit(names: Iterable[str]) -> Path:
-    if file := find_file(None, {**os.environ, "ESNODE_CONFIG": ""}, Path.cwd()):
+    if file := find_file(None, {**os.environ, "ESNODE_CONFIG": ""}, current_directory()):
         return file
     if set(names) == {"socket"} and (file := user_file(os.environ)):
         with suppress(OSError):  # reported when the file is written
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         return file
     is_system = system.user_id() == 0 and SYSTEM_FILE.parent.is_dir()
-    if not is_system and (file := distrusted_file(Path.cwd())):
+    if not is_system and (file := distrusted_file(current_directory())):
         raise ConfigError([f"{file} belongs to another user; to edit it, name it with --config"])
-    return SYSTEM_FILE if is_system else Path.cwd() / FILE_NAME
+    return SYSTEM_FILE if is_system else current_directory() / FILE_NAME
 
 
 def _switch(ctx: click.Context, name: str, value: str) -> None:

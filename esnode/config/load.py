@@ -108,6 +108,14 @@ class LoadedConfig:
 _DEFAULT = Origin(source="default", where="")
 
 
+def current_directory() -> Path:
+    """Return the directory to search for a file. A deleted one has no path, and holds no file."""
+    try:
+        return Path.cwd()
+    except FileNotFoundError:
+        return Path(os.curdir)
+
+
 def find_file(flag: str | None, environment: Mapping[str, str], directory: Path) -> Path | None:
     """Find the file: `--config`, `ESNODE_CONFIG`, the working directory, /etc, then the user's.
 

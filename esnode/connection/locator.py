@@ -14,6 +14,7 @@ from esnode.config.load import (
     LoadedConfig,
     _system_agent_hint,
     agent_folder,
+    current_directory,
     find_file,
     load,
     selected_socket,
@@ -64,7 +65,7 @@ def open_endpoint(
         flags = {} if state_dir is None else {"state_dir": os.fspath(state_dir)}
         try:
             named = None if config_file is None else os.fspath(config_file)
-            file = find_file(named, variables, Path.cwd())
+            file = find_file(named, variables, current_directory())
             return load(flags=flags, environment=variables, file=file)
         except ConfigError as error:
             if error.rest is None:

@@ -84,6 +84,7 @@ def caller_environment(
         else:
             is_displaced = name in _LIBRARY_PATHS and not keeps_directory
             passed[name] = _absolute(value) if is_displaced else value
+    passed.pop("PATH", None)  # never withheld: without it, the job would run other programs
     oversized = _oversized(passed)
     for name in oversized:
         del passed[name]

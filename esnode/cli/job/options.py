@@ -8,7 +8,7 @@ import os
 import re
 import shutil
 import stat
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
@@ -34,7 +34,7 @@ from esnode.workloads._model.gpu_options import (
     uncorrectable_choice,
 )
 from esnode.workloads._model.program import default_name
-from esnode.workloads._model.spec_values import RESERVED, VARIABLE_NAME
+from esnode.workloads._model.spec_values import RESERVED, VARIABLE_NAME, WORD_CHARACTERS_MAX
 from esnode.workloads._model.variable_names import with_encoded_names
 from esnode.workloads.supervisor._scripts import (
     WINDOWS_LINE_ENDS,
@@ -56,6 +56,7 @@ def apply_options(
     document: SpecDocument, options: SubmitOptions, *, is_job_file: bool = False
 ) -> None:
     """Override a spec document with the command-line options."""
+    _require_current_directory()
     if options["name"]:
         document["name"] = options["name"]
     if options["gpus"] is not None:
@@ -90,6 +91,15 @@ def apply_options(
         _warn_of_broken_scripts(document["command"], document.get("workdir", os.curdir))
         if warning := logout_warning():
             note(warning)
+
+
+def _require_current_directory() -> None:
+    """Exit if the directory was deleted, because no relative path can then be resolved."""
+    try:
+        os.getcwd()
+    except FileNotFoundError:
+        advice = 'Change to another directory, or run `cd "$PWD"` if it was created again'
+        fail(f"the current directory was deleted. {advice}.", code=EXIT_USAGE)
 
 
 def _apply_directories(
@@ -135,10 +145,7 @@ def _stays_private(document: SpecDocument, options: SubmitOptions) -> bool:
     # A container writes to its own file system, and to the paths that it mounts.
     if options.get("private_defaults") or container_command(document["command"]):
         return True
-    try:
-        return not os.access(os.getcwd(), os.W_OK)
-    except FileNotFoundError:  # the directory was deleted
-        return True
+    return not os.access(os.getcwd(), os.W_OK)
 
 
 def _warn_of_own_choice(command: Sequence[str]) -> None:
@@ -186,6 +193,7 @@ def _apply_gpu_models(document: SpecDocument, texts: Sequence[str]) -> None:
 def _apply_environment(document: SpecDocument, options: SubmitOptions, *, is_local: bool) -> None:
     given = document.get("environment", {}) | dict(map(_variable, options.get("env", ())))
     if not is_local:
+        _refuse_oversized(given)
         document["environment"] = with_encoded_names(given)
         return
     fills_container = options.get("env_all", False)
@@ -194,6 +202,7 @@ def _apply_environment(document: SpecDocument, options: SubmitOptions, *, is_loc
         keeps_directory=_is_current_directory(document.get("workdir")),
         fills_container=fills_container,
     )
+    _refuse_oversized(caller.passed | given)
     document["environment"] = with_encoded_names(caller.passed | given)
     add_shared_port(document, fills_container=fills_container)
     if document.get("interactive"):
@@ -208,6 +217,17 @@ def _apply_environment(document: SpecDocument, options: SubmitOptions, *, is_loc
             f"note: these variables are too large to pass to the job: {', '.join(missed)}. "
             "If it needs one, write the value to a file."
         )
+
+
+def _refuse_oversized(variables: Mapping[str, str]) -> None:
+    """Exit if `PATH`, or a variable that the user has named, does not fit into a spec."""
+    for name, value in variables.items():
+        if len(value) > WORD_CHARACTERS_MAX:
+            fail(
+                f"the variable {one_line(name)} has {len(value):,} characters, but a job's "
+                f"variable may have at most {WORD_CHARACTERS_MAX:,}. Shorten the value.",
+                code=EXIT_USAGE,
+            )
 
 
 def _is_current_directory(path: str | None) -> bool:

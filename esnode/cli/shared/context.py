@@ -15,6 +15,7 @@ from esnode.config.load import (
     ConfigError,
     LoadedConfig,
     agent_folder,
+    current_directory,
     distrusted_file,
     find_file,
     load,
@@ -97,9 +98,9 @@ def read_config(ctx: click.Context) -> LoadedConfig:
     """
     root_options: dict[str, Any] = ctx.find_root().obj or {}
     environment = dict(os.environ)
-    file = find_file(root_options.get("config_file"), environment, Path.cwd())
+    file = find_file(root_options.get("config_file"), environment, current_directory())
     is_named = root_options.get("config_file") or environment.get("ESNODE_CONFIG")
-    ignored = None if is_named or ctx.resilient_parsing else distrusted_file(Path.cwd())
+    ignored = None if is_named or ctx.resilient_parsing else distrusted_file(current_directory())
     if ignored and not ctx.meta.setdefault(_OWNER_REPORTED, False):
         ctx.meta[_OWNER_REPORTED] = True
         echo(f"esnode: ignored: {ignored} belongs to another user; name it with --config", err=True)
@@ -111,7 +112,7 @@ def read_valid_part(ctx: click.Context) -> LoadedConfig:
     root_options: dict[str, Any] = ctx.find_root().obj or {}
     environment = dict(os.environ)
     try:
-        file = find_file(root_options.get("config_file"), environment, Path.cwd())
+        file = find_file(root_options.get("config_file"), environment, current_directory())
     except ConfigError:
         file = None
     return load_valid_part(flags=flags_given(ctx), environment=environment, file=file)

@@ -4,7 +4,9 @@ import json
 import os
 
 import pytest
+from click.testing import CliRunner
 
+from esnode.cli import cli
 from esnode.config import load
 from esnode.config.load import find_file
 from tests.support.harness.agents import needs_root
@@ -27,6 +29,21 @@ def test_file_of_another_user_is_not_found(tmp_path, is_link):
 
     assert find_file(None, {}, tmp_path) != found
     assert find_file(str(found), {}, tmp_path) == found
+
+
+def test_a_command_works_in_a_deleted_directory(tmp_path, monkeypatch):
+    (tmp_path / "esnode").mkdir()
+    (tmp_path / "esnode/esnode.toml").write_text("scrape_interval_seconds = 37")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("ESNODE_CONFIG", raising=False)
+    (tmp_path / "gone").mkdir()
+    monkeypatch.chdir(tmp_path / "gone")
+    (tmp_path / "gone").rmdir()
+
+    result = CliRunner().invoke(cli, ["config", "show"], catch_exceptions=False)
+
+    assert result.exit_code == 0
+    assert "37" in next(line for line in result.stdout.splitlines() if "scrape_interval" in line)
 
 
 def test_written_values_give_the_same_settings_after_they_were_stored(tmp_path):

@@ -229,6 +229,35 @@ def test_oversized_variables_are_named_and_do_not_prevent_the_submission(monkeyp
     assert "too large to pass to the job: HUGE, LARGEST." in capsys.readouterr().err
 
 
+def test_a_long_path_of_repeated_entries_is_passed_without_a_note(monkeypatch, capsys):
+    monkeypatch.setenv("PATH", ":".join(["/usr/bin", "/bin"] * 3000))
+
+    assert dict(spec("true").environment)["PATH"] == "/usr/bin:/bin"
+    assert "too large" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("name", ["PATH", "NAMED"])
+def test_an_oversized_variable_that_the_job_needs_is_refused_by_name(monkeypatch, capsys, name):
+    monkeypatch.setenv(name, "/bin:/" + "x" * 40_000)
+
+    with pytest.raises(SystemExit, match="2"):
+        spec("true", env=["NAMED"] if name == "NAMED" else [])
+
+    (error,) = capsys.readouterr().err.splitlines()
+    assert f"the variable {name} has 40,006 characters" in error
+
+
+def test_a_submission_from_a_deleted_directory_is_refused(tmp_path, monkeypatch, capsys):
+    (tmp_path / "gone").mkdir()
+    monkeypatch.chdir(tmp_path / "gone")
+    (tmp_path / "gone").rmdir()
+
+    with pytest.raises(SystemExit, match="2"):
+        spec("true")
+
+    assert "the current directory was deleted" in capsys.readouterr().err
+
+
 SECRET_NAMES = (
     "DB_PASS", "MYSQL_PWD", "GITHUB_PAT", "OPENAI_APIKEY", "SLACK_WEBHOOK_URL", "SSH_PASSPHRASE",
     "AZURE_STORAGE_CONNECTION_STRING", "NGC_APIKEY", "SSHPASS", "SENTRY_DSN", "MYPW",
