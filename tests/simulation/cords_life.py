@@ -348,15 +348,13 @@ def three_feeds(folder):
     preview = racks.keyed("n1", f"power budget set {min(racks.domains())} 700W --dry-run")
     assert preview.exit_code == 0
 
-    # Each node's portion of a feed falls with fewer spare supplies, and rises again with more.
-    racks.write(THREE_FEEDS.replace("4+2", "5+1"))
-    racks.keep_sites()
-    assert "if a PDU loses power" in racks.apply()
-    racks.write(THREE_FEEDS)
-    racks.apply()
-    racks.wait(3)
+    # A node's portion of a feed rises with more spare supplies, and falls again with fewer. It never
+    # falls below what the loss of a PDU needs.
     racks.keep_sites(*(site.with_failed_feed(name) for name in "abc"))
-    racks.until(racks.is_healthy)
+    for cords in ("3+3", "5+1"):
+        racks.write(THREE_FEEDS.replace("4+2", cords))
+        racks.apply()
+        racks.until(racks.is_healthy)
 
 
 def failed_supply(folder):

@@ -376,7 +376,7 @@ def commands(folder):
         (f"power budget set r01 2771 {breaker}", "above the breaker's continuous rating"),
         (f"{command.replace('2769', '2770')} {breaker}", "above the 2,769 W"),
         (f"{command} {breaker} --peak 3462", "above the 3,461 W"),
-        (f"{command} {breaker.replace('3+3', '4+2')}", "do not allow for a lost PDU"),
+        (f"{command} {breaker.replace('3+3', '1')}", "do not allow for a lost PDU"),
         (f"{command},pdu-c {breaker}", "lists 3 meters"),
     ):
         assert problem in " ".join(racks.sign("n1", refused, exit_code=2).output.split())

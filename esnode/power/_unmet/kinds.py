@@ -232,7 +232,7 @@ TRAITS: dict[str, Traits] = {
         "a node has been silent for over a minute, so its machine may have been reinstalled, and "
         "may run without a cap",
         "Start its agent. If the machine is off or was reinstalled, run `esnode cluster recover "
-        "{node} --powered-off`. With power_budget_racks, a reinstalled node stays capped.",
+        "{node}`. With power_budget_racks, a reinstalled node stays capped.",
     ),
     UnmetKind.CLOCK_OFFSET: Traits(
         Effect.RISK,
