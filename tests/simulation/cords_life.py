@@ -348,8 +348,8 @@ def three_feeds(folder):
     preview = racks.keyed("n1", f"power budget set {min(racks.domains())} 700W --dry-run")
     assert preview.exit_code == 0
 
-    # A node's portion of a feed rises with more spare supplies, and falls again with fewer. It never
-    # falls below what the loss of a PDU needs.
+    # A node's portion of a feed rises with more spare supplies, and falls again with fewer. It
+    # never falls below what the loss of a PDU needs.
     racks.keep_sites(*(site.with_failed_feed(name) for name in "abc"))
     for cords in ("3+3", "5+1"):
         racks.write(THREE_FEEDS.replace("4+2", cords))
