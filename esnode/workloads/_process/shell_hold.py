@@ -5,7 +5,7 @@ would publish a half-trained model, or delete the checkpoint. So the agent suspe
 SIGSTOP before it requests the save, and the shell gets the stop signal after the save. An earlier
 stop signal would run the shell's EXIT trap during the save.
 
-A *saver* is a process that is asked to save. `xargs` counts as a shell here.
+A *saver* is a process that is asked to save. `make` and `xargs` count as shells here.
 """
 
 import os

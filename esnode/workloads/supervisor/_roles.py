@@ -74,7 +74,7 @@ class ProcessRoles:
     def runs_next_command(self, pid: int) -> bool:
         """Whether the process starts its next command as soon as its child has exited."""
         process = self._processes.get(pid)
-        return process is not None and (process.is_shell or process.name == "xargs")
+        return process is not None and (process.is_shell or process.name in ("make", "xargs"))
 
     def is_interactive_shell(self, pid: int) -> bool:
         """Whether the process is a shell with job control, for which it ignores SIGTSTP."""

@@ -1,6 +1,7 @@
 """After a save for a stop, the shell script around a training runs no further command."""
 
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from esnode._instrument import install
 from esnode.workloads._process.local import LocalProcesses
 from tests.support.harness.agents import wait_until
 from tests.support.harness.job_processes import bench
+from tests.support.harness.peer_processes import find_program
 
 TRAINING = """
 import itertools, os, pathlib, signal, sys, time
@@ -119,6 +121,23 @@ def test_xargs_starts_no_further_run_after_a_save_for_a_stop(jobs, style):
     status = jobs.wait_for_end(job)
     assert (status.end, status.checkpoint.is_saved) == ("stopped", True)
     assert jobs.output(job).splitlines().count("training") == 1
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
+def test_make_runs_no_further_line_after_a_save_for_a_stop(jobs, style):
+    recipe = f"all:\n\t@$(PYTHON) train.py {style}\n\t@{NEXT}\n"
+    files = f'printf %s "$3" >train.py; printf %s {shlex.quote(recipe)} >Makefile'
+    job = start(jobs, f'{files}; exec {find_program("make")} PYTHON="$1"', style)
+    save(jobs, job)
+    jobs.wait_for_output(job, "saved")
+    assert is_suspended(jobs.main_pid(job))
+
+    jobs.adapter.stop(job)
+
+    status = jobs.wait_for_end(job)
+    assert (status.end, status.checkpoint.is_saved) == ("stopped", True)
+    assert "published" not in jobs.output(job)
+    assert jobs.path(job, "work/out/last.pt").exists()
 
 
 def test_crash_during_the_save_is_reported_although_the_shell_hides_it(jobs):
