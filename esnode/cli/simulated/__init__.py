@@ -93,6 +93,7 @@ FAULT_EXAMPLES = (
   high-floor                        under load, the GPU draws 20% more than its lowest limit
   sensor-stuck                      temperature and power stay at their present values
   meter-lost                        the machine's power meter stops answering
+  meter-stuck                       the machine's power meter repeats its present value
   supply-failed                     one of the machine's power supplies fails
   needs-reset                       the driver asks for a reset of the GPU
   power-brake                       the hardware power brake halves the GPU's clock

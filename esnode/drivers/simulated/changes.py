@@ -20,6 +20,7 @@ from esnode.drivers.simulated.machine import (
     FAULT_KINDS,
     FORGET_LIMIT,
     LOST,
+    METER_STUCK,
     NVLINK,
     REFUSE_LIMIT,
     SENSOR_STUCK,
@@ -53,7 +54,13 @@ from esnode.drivers.simulated.parts import (
     board_variation,
     parse_spec,
 )
-from esnode.drivers.simulated.physics import _lowest_limit_watts, advance, idle_celsius, operate
+from esnode.drivers.simulated.physics import (
+    _lowest_limit_watts,
+    advance,
+    chassis_power_watts,
+    idle_celsius,
+    operate,
+)
 from esnode.drivers.simulated.slices import check_split
 
 INLET_DEFAULT_CELSIUS = 30.0
@@ -243,7 +250,7 @@ def _inject_fault(machine: Machine, gpu: Gpu, event: FaultInjected) -> Gpu:
     if event.count is not None:
         raise ChangeRefused(f"{event.kind} takes no number")
     if event.kind == CLEAR:
-        return replace(gpu, faults=(), stuck=None, xids=())
+        return replace(gpu, faults=(), stuck=None, stuck_meter_watts=UNSET, xids=())
     if event.kind == FORGET_LIMIT:
         return _limit_at_once(gpu, PARTS[gpu.part].limit_default_watts)
     if event.kind in gpu.faults:
@@ -255,6 +262,8 @@ def _inject_fault(machine: Machine, gpu: Gpu, event: FaultInjected) -> Gpu:
             power_average_watts=gpu.power_average_watts,
         )
         gpu = replace(gpu, stuck=stuck)
+    if event.kind == METER_STUCK:
+        gpu = replace(gpu, stuck_meter_watts=chassis_power_watts(machine))
     return replace(gpu, faults=(*gpu.faults, event.kind))
 
 

@@ -346,6 +346,9 @@ class SimulatedGpus:
         machine = self._now()
         if any(METER_LOST in gpu.faults for gpu in machine.gpus):
             raise DriverUnavailable("the chassis meter does not answer (simulated fault)")
+        for gpu in machine.gpus:
+            if gpu.stuck_meter_watts is not UNSET:
+                return gpu.stuck_meter_watts
         return self._meter.read(chassis_power_watts(machine), machine.at_seconds)
 
     def supply(self) -> SupplyReading:

@@ -18,6 +18,7 @@ FORGET_LIMIT = "forget-limit"
 HIGH_FLOOR = "high-floor"
 SENSOR_STUCK = "sensor-stuck"
 METER_LOST = "meter-lost"
+METER_STUCK = "meter-stuck"
 _SUPPLY_FAILED = "supply-failed"
 _NEEDS_RESET = "needs-reset"
 _POWER_BRAKE = "power-brake"
@@ -34,6 +35,7 @@ STANDING_FAULTS = (
     REFUSE_LIMIT,
     SENSOR_STUCK,
     METER_LOST,
+    METER_STUCK,
     HIGH_FLOOR,
     _SUPPLY_FAILED,
     _NEEDS_RESET,
@@ -145,6 +147,8 @@ class Gpu:
     """Replaces the curve of the load's kind. Ordered by limit."""
     lowest_limit_watts: int | UnsetType = UNSET
     """Set for a model whose lowest limit was another in earlier releases."""
+    stuck_meter_watts: float | UnsetType = UNSET
+    """The value that the machine's meter repeats while this GPU has the fault `METER_STUCK`."""
 
     @property
     def is_lost(self) -> bool:

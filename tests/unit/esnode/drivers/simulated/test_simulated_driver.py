@@ -258,6 +258,23 @@ def test_stuck_sensor_keeps_its_value(world: World, path: Path) -> None:
     assert after.utilization_ratio == 1.0
 
 
+def test_stuck_meter_keeps_its_value_for_the_next_agent_until_cleared(
+    world: World, path: Path
+) -> None:
+    driver = world.gpus(path)
+    gpu = driver.discover().gpus[0]
+    idle_watts = driver.chassis_power_watts()
+    break_gpu(world, path, 0, "meter-stuck")
+    driver.set_load(gpu.uuid, 1.0)
+    world.now_seconds += 100
+
+    next_driver = world.gpus(path)
+    assert next_driver.chassis_power_watts() == pytest.approx(idle_watts)
+
+    break_gpu(world, path, 0, "clear")
+    assert next_driver.chassis_power_watts() > idle_watts + 500
+
+
 def test_a_simulated_reboot_is_another_boot_with_limits_lost(world: World, path: Path) -> None:
     driver = world.gpus(path)
     gpu = driver.discover().gpus[0]
