@@ -12,6 +12,7 @@ from collections.abc import Container
 from math import ceil, inf
 from typing import TYPE_CHECKING
 
+from cluster.base.structs import replace
 from cluster.rack.meter import AGE_SECONDS_MAX
 from esnode.power.measure._rack_share import NodeLine, RackShare
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
@@ -215,8 +216,9 @@ class NodeDrawTracker:
             return draw
         # Added to its peers' present draws, an old reading would put the rack over budget.
         bound = devices.efficiency.wall_watts(total.watts + self._unread_watts + devices.rest.watts)
-        if draw.watts is not None and draw.watts <= bound:
-            return draw
+        if draw.watts is not None and total.watts <= draw.watts <= bound:
+            # A distrusted value can be plausible, but it does not measure the present draw.
+            return replace(draw, is_estimated=True)
         return NodeDraw(
             watts=bound, source="bound", is_estimated=True, age_seconds=total.age_seconds
         )

@@ -202,3 +202,22 @@ def test_wrong_values_that_keep_changing_are_not_stored():
 
     assert server.tracker.meter.verdict.state is MeterState.TOO_HIGH
     assert server.tracker.meter.held_values == ()
+
+
+def test_stuck_value_is_not_reported_as_a_measurement():
+    server = frozen_under_load("period=10,mean=10,step=14", before_watts=130)
+
+    server.run(200)
+
+    assert server.tracker.meter.verdict.state is MeterState.STUCK
+    assert server.draw.is_estimated
+
+
+def test_stuck_value_below_the_gpus_draw_is_not_reported():
+    server = frozen_under_load("period=10,mean=10,step=14", before_watts=IDLE_WATTS)
+    server.limit_watts = 700
+
+    server.run(200, 700)
+
+    assert server.draw.watts >= (4 * 700 + TRUE_WATTS) / 0.92
+    assert server.draw.is_estimated
