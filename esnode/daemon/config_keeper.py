@@ -56,7 +56,9 @@ class ConfigKeeper:
         """Name the mistakes in the configuration, if the agent has started despite them."""
         if not (problems := self._current().problems):
             return ""
+        mistakes = "; ".join(problems)
+        end = "" if mistakes.endswith("?") else "."
         return (
-            f"The configuration is invalid, so the last valid one applies: {'; '.join(problems)}. "
+            f"The configuration is invalid, so the last valid one applies: {mistakes}{end} "
             "Correct it, and restart the agent"
         )

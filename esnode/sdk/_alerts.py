@@ -19,7 +19,7 @@ from cluster.base._members import PRESUMED_UP_STATES, RESPONDING_STATES
 from cluster.rack.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.report.shadow import OBSERVING_FLAG
-from esnode.readings._ignoring.kinds import DIAGNOSES
+from esnode.readings._ignoring.kinds import can_ignore
 from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.older_agents import parse_release
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
@@ -229,7 +229,7 @@ def _lacks_ignore_line(node: MemberStatus) -> bool:
 
 
 def _can_ignore(node: MemberStatus, condition: ConditionDocument) -> bool:
-    if condition["kind"] not in DIAGNOSES or condition["severity"] == "info":
+    if not can_ignore(condition["kind"], condition["subject"]) or condition["severity"] == "info":
         return False
     release = parse_release(node.get("version") or "")
     return release is not None and release >= _FIRST_IGNORING_RELEASE

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import Condition, ConditionKind
-from esnode.readings._ignoring.kinds import DIAGNOSES
+from esnode.readings._ignoring.kinds import DIAGNOSES, can_ignore
 from esnode.readings.sample import SourceStatus
 
 SOURCE_KINDS = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
@@ -80,6 +80,8 @@ class IgnoredConditions:
         if self.covers(condition.kind, condition.subject):
             message = f"Ignored ({entry}): {condition.text}"
             return Condition.of(ConditionKind.CONDITION_IGNORED, message, entry)
+        if not can_ignore(condition.kind, condition.subject):
+            return condition
         # A key can be set only once, so the line repeats the present entries.
         entries = (*self.entries, *(condition.ignore_entries or (entry,)))
         return replace(condition, ignore_line=setting_line(entries))

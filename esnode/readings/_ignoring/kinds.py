@@ -51,6 +51,14 @@ DIAGNOSES: dict[str, Parts] = {
 }
 """The kinds that can be ignored."""
 
+
+def can_ignore(kind: str, subject: str) -> bool:
+    """Whether a new entry in the configuration file would end the condition."""
+    # The agent loads nothing from an invalid file, so it would not see that entry either.
+    is_invalid_file = kind == _K.SERVICE_UNAVAILABLE and subject == "configuration"
+    return kind in DIAGNOSES and not is_invalid_file
+
+
 _POWER_GUARANTEE = (
     _K.POWER_GATE_CLOSED,
     _K.POWER_QUARANTINED,

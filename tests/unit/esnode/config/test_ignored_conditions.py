@@ -38,6 +38,13 @@ def test_every_kind_can_be_ignored_or_says_why_not(tmp_path, kind):
         assert condition.message in notice.message
 
 
+@pytest.mark.parametrize(("part", "is_offered"), [("configuration", False), ("cluster", True)])
+def test_no_line_is_offered_for_a_file_that_the_agent_cannot_load(part, is_offered):
+    condition = Condition.of(ConditionKind.SERVICE_UNAVAILABLE, subject=part)
+
+    assert bool(IgnoredConditions().applied_to(condition).ignore_line) == is_offered
+
+
 @pytest.mark.parametrize("kind", [ConditionKind.CONDITION_IGNORED, ConditionKind.FAN_ABSENT])
 def test_new_notices_have_no_flag_and_no_effect(kind):
     traits = KIND_TRAITS[kind]
