@@ -219,6 +219,7 @@ def uncovered_pdu_loss(folder):
     racks.until(lambda: "the loss of one PDU" in racks.run("n2", "power site status").output)
     status = racks.run("n1", "power status")
     assert (status.exit_code, "partly enforced" in status.output) == (1, True), status.output
+    assert "`--peak breaker`" in " ".join(status.output.split()), "the remedy must keep a peak"
     assert racks.is_open("n1")
     earlier_watts = racks.life.config("rack:r01").budget_watts
 

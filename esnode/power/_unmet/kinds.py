@@ -189,7 +189,8 @@ TRAITS: dict[str, Traits] = {
         Effect.EXPOSES_BREAKER,
         "the budget does not allow for the loss of one PDU, so the other breakers can then trip",
         "Run `esnode power site apply` with the site file again, or repeat `esnode power budget "
-        "set {rack} --breaker ... --pdus N --cords ...`. That lowers the budget.",
+        "set {rack} --breaker ... --pdus N --cords ...`, with `--peak breaker` if the rack has a "
+        "peak. That lowers the budget.",
     ),
     UnmetKind.WIRING_UNUSUAL: Traits(
         Effect.RISK,
