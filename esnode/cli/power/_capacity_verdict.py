@@ -184,9 +184,11 @@ def _growth(outlook: CapacityOutlook) -> Iterator[str]:
         present = (speed_of(outlook["rows"][0], method) for method in NAMES)
         best = max((ratio for ratio in present if ratio is not None), default=None)
         if best is not None and round(best, 2) < outlook["growth_speed_ratio"]:
+            is_range = any(" to " in speed_range(outlook, method) for method in NAMES)
+            premise = "at the highest possible demand, " if is_range else ""
             yield (
-                f"No more nodes fit: the present nodes reach at most {percent(best)} speed, "
-                f"below the target of {speed}."
+                f"No more nodes fit: {premise}the present nodes reach at most {percent(best)} "
+                f"speed, below the target of {speed}."
             )
         else:
             yield f"No more nodes fit at {speed} speed, with esnode or with fixed limits."

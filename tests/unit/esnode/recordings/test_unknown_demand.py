@@ -50,6 +50,12 @@ def test_unknown_demand_counts_as_full_load_and_gives_a_range(tmp_path, files, c
     assert f"{speed:.0%} to {least['strict_speed_ratio']:.0%}" in text
 
 
+def test_speed_at_the_highest_demand_is_not_called_the_most_that_nodes_reach(tmp_path):
+    text = " ".join(run_on(tmp_path, CAPPED, "--budget=24kW").split())
+
+    assert "No more nodes fit: at the highest possible demand, the present nodes reach" in text
+
+
 def test_whole_log_has_no_range(tmp_path):
     text = run_on(tmp_path, rack_log(lambda *_: 690), *OPTIONS)
 
