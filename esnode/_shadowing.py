@@ -11,8 +11,6 @@ def check_cluster_package() -> None:
     The other module is not executed. Job supervisors run this under `python -I -S`.
     """
     loaded = sys.modules.get("cluster")
-    if getattr(loaded, "_compat", None):
-        return
     spec = find_spec("cluster") if loaded is None else loaded.__spec__
     if spec is None or spec.origin is None:  # uninstalling PyPI's package deletes `__init__.py`
         raise ImportError("esnode's package `cluster` is missing or incomplete; reinstall esnode")
@@ -22,7 +20,7 @@ def check_cluster_package() -> None:
             f"PyPI's package `cluster` in {folders[0]} conflicts with esnode's package of that "
             "name; run `pip uninstall cluster` and reinstall esnode, or use separate environments"
         )
-    if not PathFinder.find_spec("_compat", folders):
+    if not PathFinder.find_spec("gossip", folders):
         raise ImportError(
             f"{folders[0] if folders else spec.origin} hides esnode's package `cluster`; rename "
             "it, or remove its directory from sys.path"

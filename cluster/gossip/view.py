@@ -7,7 +7,6 @@ it.
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base._members import MemberState
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName, RackId
@@ -34,7 +33,7 @@ class MemberView:
     version: Version
     status: MemberState
     status_age_seconds: float
-    heard_age_seconds: float | None
+    contact_age_seconds: float | None
     """Time since the last ack or new state; None if there was none."""
     accusers: tuple[NodeId, ...]
     flaps_ratio: float
@@ -46,10 +45,6 @@ class MemberView:
     state_version: Version
     is_refusing: bool = False
     """The member is not live, but its machine answers with port unreachable."""
-
-    # Every view builds one instance per member. A row in the alias tables would translate the
-    # keywords of each, which makes a gossip simulation measurably slower.
-    contact_age_seconds = FieldAlias[float | None]("heard_age_seconds")
 
     @property
     def is_live(self) -> bool:
@@ -129,7 +124,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
         version=member.version,
         status=member.reported_status(now, settings),
         status_age_seconds=now - member.changed_seconds,
-        heard_age_seconds=_age(member.last_contact_seconds, now),
+        contact_age_seconds=_age(member.last_contact_seconds, now),
         accusers=() if suspicion is None else tuple(suspicion.accusers),
         flaps_ratio=member.flaps.score(now, settings.flap_half_life_seconds),
         is_quarantined=member.is_quarantined,

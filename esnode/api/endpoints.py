@@ -2,14 +2,13 @@
 
 import socket
 from collections.abc import Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
 import structlog
 import trio
 
-from cluster.base._standard_dataclass import dataclass
 from esnode import __version__
 from esnode._cluster_jobs.queries.forwarding import ForwardedRequests
 from esnode._cluster_jobs.service import MigrationService

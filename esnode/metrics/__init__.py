@@ -1,7 +1,6 @@
 """Metric family definitions and Prometheus exposition."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from esnode.metrics._read_intervals import with_read_intervals
 from esnode.metrics.agent import AGENT, DROPPED
@@ -41,10 +40,6 @@ from esnode.metrics.system import HUGE, NETWORK_DETAIL, SYSTEM, UNITS
 from esnode.metrics.textfile import TEXTFILE
 from esnode.metrics.work import GPU_JOBS, WORK
 from esnode.telemetry.events.counters import EventStats
-
-if TYPE_CHECKING:
-    # At run time, `_aliases` imports this name on first use.
-    from esnode.metrics._alias_sets import ALIASES  # noqa: TC004
 
 METRICS: tuple[Metric, ...] = with_read_intervals(
     *HOST,
@@ -100,7 +95,6 @@ def served_metrics(
 
 
 __all__ = [
-    "ALIASES",
     "EVERYTHING",
     "GROUPS",
     "METRICS",

@@ -5,9 +5,8 @@ in the agent, at most one write per migration and one for a reply are pending.
 """
 
 import copy
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
-from cluster.base._standard_dataclass import dataclass
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
 from cluster.rack.migration.destination import (

@@ -38,7 +38,6 @@ EXCEPTIONS = {
     "last_heard_seconds": "",
     "trouble": r"schemas|sdk/documents",
     # A row in the alias tables would cost too much time or memory; the code says why.
-    "heard_age_seconds": r"gossip/view|cluster_known",
     "told": r"supervisor/spawn",
     # Hypothesis reads the released signatures.
     "book|currency|giver": r"test_ledger_bytes_properties",
@@ -81,7 +80,7 @@ def test_source_and_tests_use_no_legacy_word():
     found = []
     for file in files(*PACKAGES, "tests"):
         path = file.relative_to(ROOT).as_posix()
-        if "/_aliases/" not in path and not path.startswith("tests/compat/"):
+        if not path.startswith("tests/compat/"):
             names = legacy_names(tree_of(file))
             found += [f"{path}: {name}" for name in names if not is_exception(name, path)]
 

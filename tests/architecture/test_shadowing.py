@@ -18,7 +18,7 @@ MARK = "print('executed')\n"
         ({"cluster.py": "", "main.py": "import cluster, esnode"}, "{}/cluster.py hides"),
         # As after `pip install cluster` beside esnode, which replaces only `__init__.py`.
         (
-            {"cluster/__init__.py": MARK, "cluster/_compat.py": "", "cluster/method/kmeans.py": ""},
+            {"cluster/__init__.py": MARK, "cluster/gossip.py": "", "cluster/method/kmeans.py": ""},
             "PyPI's package `cluster` in {}/cluster conflicts",
         ),
     ],

@@ -14,13 +14,12 @@ from pathlib import Path
 
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.rack.conditions import Condition
-from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.alerts import _render
 from esnode.display.cluster_text import plain
 from esnode.federation.status import ReportedNodeState
 from esnode.sdk._alerts import list_alerts
 from tests.benchmarks.rack_cpu import compare
-from tests.support.builders.cluster_known import STATE, known, member
+from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 
 RACK_NODES = 10
 IDLE_SECONDS = 300

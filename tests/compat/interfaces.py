@@ -66,7 +66,8 @@ def config_entries():
 
 
 def metric_entries():
-    from esnode.metrics import ALIASES, served_metrics
+    from esnode.metrics import served_metrics
+    from esnode.metrics._alias_sets import ALIASES
 
     for metric in served_metrics(tuple(ALIASES), is_kubernetes=True):
         yield metric.name

@@ -49,4 +49,4 @@ def test_older_agent_is_named_and_follows_later_records(tmp_path, tmp_path_facto
             seconds=120,
             why="the older agent follows the record after the freeze",
         )
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0

@@ -55,4 +55,4 @@ def test_an_old_agent_blocks_changes_in_its_own_rack_only(tmp_path, release):
 
         restart(is_old=True)
         assert "upgrade gpu-02" in rack.run("power", "status", code=1)
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0

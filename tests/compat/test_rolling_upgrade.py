@@ -110,7 +110,7 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
         assert [epoch for epoch, _ in rack.judge()] == [1, 2, 3, 4]
         steps = [line.split()[1] for line in rack.output.read_text().splitlines()]
         assert steps.count("1") == 1, "the counter restarted from the beginning"
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0
 
 
 @pytest.mark.slow

@@ -100,4 +100,4 @@ def test_frozen_row_of_0_4_0_survives_an_upgrade_and_a_rollback(tmp_path, tmp_pa
         wait_until(lambda: row.cap(TWO) > row.cap(ONE) + 300, seconds=90, why="watts move")
         row.apply(3300)
         assert row.cap(ONE) + row.cap(TWO) <= 3300
-        assert row.check_budget().over == 0
+        assert row.check_budget().violation_count == 0

@@ -90,7 +90,7 @@ def test_fallback_stays_in_force_during_an_upgrade_and_ends_after_it(rack, stack
         rack.upgrade(name)
         until(is_met, f"the fallback is met after the upgrade of {name}")
     assert sum(map(rack.cap, rack.names)) <= fallback
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
 
     supply(a=800, b=800)
     until(lambda: sum(map(rack.cap, rack.names)) > fallback, "the budget is back")
@@ -131,7 +131,7 @@ def test_applied_calibration_gives_the_same_floor_after_an_upgrade(rack):
     assert bounds() == before
     reserve_watts = tomllib.loads(rack.config.read_text())["power_rest_watts"]
     checked = rack.check_budget()
-    assert checked.over == 0, f"with a reserve of {reserve_watts} W"
+    assert checked.violation_count == 0, f"with a reserve of {reserve_watts} W"
     spare_watts = (reserve_watts - REST_WATTS) / SUPPLY_RATIO
     assert checked.worst_watts + spare_watts <= rack.allowed_watts + OVER_WATTS
 
@@ -173,7 +173,7 @@ def test_merged_fork_stays_merged_after_an_upgrade(rack):
         rack.run("cluster", "log", on=name)  # an unmerged fork exits with 1
     set_budget(budget, TWO)
     wait_for_budget(budget)
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
 
 
 @pytest.mark.slow

@@ -10,8 +10,6 @@ import sys
 import pytest
 
 from cluster.base.structs import replace
-from esnode._aliases._retired.forecast import DemandCurve, RecentLoad
-from esnode._aliases._retired.power import GangDemand
 from esnode.drivers.base import PowerLimitRefused
 from esnode.drivers.simulated.demand_traces import (
     read_demand_trace,
@@ -19,8 +17,6 @@ from esnode.drivers.simulated.demand_traces import (
 )
 from esnode.drivers.simulated.sensors import REALISTIC
 from esnode.power.measure.demand._hold import START_SECONDS
-from esnode.power.plan.split import NodePart
-from esnode.readings.limits import LimitRange
 from simulations import replay
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack, node_watts
@@ -286,25 +282,3 @@ def test_starting_agents_keep_their_shares_until_they_know_their_demand(seed):
     rack.play()
 
     assert activity(rack)[0] == 0
-
-
-def test_gang_measurement_replaces_a_probe_that_was_still_throttled():
-    limits = LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)
-    part = NodePart(
-        range=limits,
-        demand_watts=700,
-        is_settable=True,
-        enforced_watts=360,
-        curve=DemandCurve.saturated(200, 700),
-    )
-    gang = GangDemand("job")
-    # Throttled at 360 W, still throttled during the probe, and then seen unthrottled.
-    readings = [*[(None, 360)] * 5, (None, 612), (480, None)]
-
-    for now, (demand_watts, throttled_at_watts) in enumerate(readings, 1):
-        load = RecentLoad(
-            demand_watts=demand_watts, throttled_at_watts=throttled_at_watts, range=limits
-        )
-        gang.observe({"gpu": load}, now)
-
-    assert gang.adjust(part).demand_watts == 480

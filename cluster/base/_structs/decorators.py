@@ -12,10 +12,7 @@ from typing import Any
 
 import msgspec
 
-from cluster._compat import _released_fields
-from cluster.base._structs import renamed_fields
 from cluster.base._structs.dataclass_fields import translate_fields
-from cluster.base._structs.renamed_fields import RenamingMeta
 
 _INSTANCE_DESCRIPTORS = ("__dict__", "__weakref__")
 """An ordinary class has these, and a class with slots must not copy them."""
@@ -66,8 +63,6 @@ def base_dataclass(
 
 def replace(instance: Any, /, **changes: Any) -> Any:
     """As `dataclasses.replace`."""
-    if isinstance(type(instance), RenamingMeta):
-        renamed_fields.use_released_keywords(type(instance), changes)
     if isinstance(instance, msgspec.Struct):
         return msgspec.structs.replace(instance, **changes)
     return dataclasses.replace(instance, **changes)
@@ -80,10 +75,6 @@ class _BaseMeta(msgspec.StructMeta):
         cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **options: bool
     ) -> Any:
         return _build_struct(cls, name, bases, namespace, {"kw_only": True, **options})
-
-
-class _RenamingBaseMeta(RenamingMeta, _BaseMeta):
-    """The metaclass of a base class or subclass with renamed fields."""
 
 
 def _rebuild_as_struct(metaclass: type, cls: type, options: Mapping[str, bool]) -> type:
@@ -101,14 +92,8 @@ def _build_struct(
     namespace: dict[str, Any],
     options: Mapping[str, Any],
 ) -> type:
-    released = _released_fields(namespace.get("__module__", ""), name)
-    if released:
-        namespace = renamed_fields.with_released_names(namespace, released)
-        metaclass = _RenamingBaseMeta if issubclass(metaclass, _BaseMeta) else RenamingMeta
     namespace = translate_fields(name, namespace)
     struct: type = msgspec.StructMeta.__new__(metaclass, name, bases, namespace, **options)
-    if released:
-        renamed_fields.add_declared_names(struct, released)
     return struct
 
 

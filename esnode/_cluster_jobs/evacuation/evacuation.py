@@ -9,14 +9,13 @@ audit log.
 """
 
 from collections.abc import Callable, Collection
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
 import structlog
 import trio
 
-from cluster.base._standard_dataclass import dataclass
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.migration.causes import Cause

@@ -11,7 +11,7 @@ import contextlib
 import os
 import random
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -21,7 +21,6 @@ from weakref import WeakValueDictionary
 import structlog
 import trio
 
-from cluster.base._standard_dataclass import dataclass
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.rack.migration.destination import FetchCheckpoint, Progress

@@ -8,13 +8,12 @@ job) or `ABORTED`.
 
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import structlog
 import trio
 
-from cluster.base._standard_dataclass import dataclass
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.causes import Cause

@@ -4,8 +4,10 @@ Counters must neither decrease nor count an event twice after a restart. A corru
 aside; a file from a newer version is never overwritten.
 """
 
-from dataclasses import asdict, field
+from dataclasses import field
 from pathlib import Path
+
+import msgspec
 
 from cluster.base.structs import dataclass, replace
 from esnode.runtime.decoding import convert
@@ -75,7 +77,6 @@ def save_event_state(folder: Path, stored: StoredEventState) -> None:
 
 
 def _document(stored: StoredEventState) -> dict[str, object]:
-    fields = asdict(stored)
-    # `book` is the stored name of the field `state`, whose own fields are stored at the top level.
-    tracker_state = fields.pop("book")
+    fields = msgspec.to_builtins(stored)
+    tracker_state = fields.pop("state")  # its fields are stored at the top level
     return {"schema": SCHEMA, **fields, **tracker_state}

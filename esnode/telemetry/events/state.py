@@ -15,6 +15,8 @@ an earlier one.
 from collections.abc import Iterable
 from dataclasses import field
 
+import msgspec
+
 from cluster.base.structs import dataclass, replace
 from esnode.readings.events import GpuFault
 from esnode.telemetry.events.counters import EventCount, EventCounters
@@ -90,7 +92,7 @@ class EventTrackerState:
     next_id: int = 1
     events: tuple[HardwareEvent, ...] = ()
     counts: tuple[EventCount, ...] = ()
-    faults: tuple[GpuFaultRecord, ...] = ()
+    faults: tuple[GpuFaultRecord, ...] = msgspec.field(default=(), name="troubles")
     names: tuple[tuple[str, str], ...] = ()
     """(PCI address, UUID)."""
     occurrences: tuple[Occurrence, ...] = field(default=())

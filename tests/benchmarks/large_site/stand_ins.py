@@ -169,7 +169,7 @@ class StandIns:
         key = self.domains.get(one.id), bool(self.freezes)
         if one.report[0] != key:
             state = rack_wire.encode_node_state(self.state(one))
-            ages = {"heard_age_seconds": 0.5, "state_age_seconds": 0.5}
+            ages = {"contact_age_seconds": 0.5, "state_age_seconds": 0.5}
             one.report = (
                 key,
                 encode_report(NodeReport(node_id=one.id, status="alive", state=state, **ages)),
@@ -303,7 +303,7 @@ class StandIns:
                 rack_report.ReportedNode(
                     node_id=one.id,
                     load=load,
-                    revision=hash((row.shares, row.version, row.wants)) % 2**32,
+                    revision=hash((row.shares, row.version, row.demand)) % 2**32,
                     row=None if (second + index) % 5 else row,
                 )
             )

@@ -94,9 +94,11 @@ POWER_ROW = AccountReport(
     epoch=Epoch(2, 1),
     shares=250_000_000,
     version=BudgetVersion(sequence=4, watts=41_440),
-    wants=PowerDemand(demand_watts=2100, minimum_watts=0, maximum_watts=4000, priority=2, gang="g"),
+    demand=PowerDemand(
+        demand_watts=2100, minimum_watts=0, maximum_watts=4000, priority=2, gang="g"
+    ),
     promises=(PendingTransfer(to=B, sequence=3, shares=1_000_000),),
-    credits=(Credit(giver=B, sequence=8),),
+    credits=(Credit(donor=B, sequence=8),),
 )
 PLAIN_ROW = (
     *(bytes(A), (7 << 32) + 5, (2, 1), 250_000_000, (4, 41_440)),
@@ -134,7 +136,7 @@ REPORT = NodeReport(
     node_id=A,
     status="alive",
     status_age_seconds=60.0,
-    heard_age_seconds=0.1,
+    contact_age_seconds=0.1,
     state=b"state",
     state_age_seconds=0.1,
     view_digest=2**64 - 1,
@@ -199,7 +201,7 @@ def _papers() -> list[Golden]:
             encode_membership_record(first),
             decode_membership_record,
             first,
-            (1, "admission", first.payload, first.signature, b"".join(first.beside)),
+            (1, "admission", first.payload, first.signature, b"".join(first.proof)),
         ),
     ]
 

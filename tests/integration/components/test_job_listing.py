@@ -56,7 +56,7 @@ def listing(job: Any, peers: Any) -> JobLister:
 
 
 async def test_silent_node_times_out_and_is_named(autojump_clock: MockClock) -> None:
-    fine, silent, gone = node(1), node(2), node(3, is_here=False)
+    fine, silent, gone = node(1), node(2), node(3, is_live=False)
     members = Members(gone, silent, fine, silent=(silent,))
     began = trio.current_time()
 

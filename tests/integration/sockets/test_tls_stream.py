@@ -6,7 +6,7 @@ import pytest
 import trio
 import trustme
 
-from cluster._aliases._retired.transport import TlsStream
+from cluster.transport.connection import handshake
 
 
 class CorruptingStream:
@@ -35,11 +35,11 @@ async def test_tampered_tls_record_raises_even_after_valid_records() -> None:
     calling.check_hostname = False
     one, two = trio.socket.socketpair()
     way_in = CorruptingStream(trio.SocketStream(one))
-    server = TlsStream(way_in, serving, server_side=True)  # type: ignore[arg-type]  # as a stream
-    client = TlsStream(trio.SocketStream(two), calling, server_side=False)
+    server = trio.SSLStream(way_in, serving, server_side=True, https_compatible=True)
+    client = trio.SSLStream(trio.SocketStream(two), calling, https_compatible=True)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(server.do_handshake)
-        nursery.start_soon(client.do_handshake)
+        nursery.start_soon(handshake, server)
+        nursery.start_soon(handshake, client)
 
     await client.send_all(b"good")
     await client.send_all(b"changed")

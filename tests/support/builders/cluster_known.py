@@ -6,8 +6,9 @@ from cluster.gossip.messages import NEVER, Address, Version
 from cluster.gossip.view import GossipView, MemberView
 from cluster.membership.peer import PeerView
 from cluster.rack.model import NodeState
-from esnode.federation.status import ClusterSnapshot, ReportedNodeState
+from esnode.federation.status import ClusterSnapshot, ReportedNodeState, _cluster_steps, _rack_steps
 from esnode.federation.status_warnings import ClusterFaults
+from esnode.runtime._steps import at_once
 from tests.support.builders.identities import NOW, Lab
 
 LAB = Lab()
@@ -37,7 +38,7 @@ def member(number: int, status: MemberState = MemberState.ALIVE, rack: RackId = 
         version=Version(epoch=2, sequence=1),
         status=status,
         status_age_seconds=4.0,
-        heard_age_seconds=0.25,
+        contact_age_seconds=0.25,
         accusers=(OWN.node_id,) if status is MemberState.SUSPECT else (),
         flaps_ratio=0.0,
         is_quarantined=False,
@@ -101,3 +102,13 @@ def texts(document: dict[str, object]) -> list[str]:
     warnings = document["warnings"]
     assert isinstance(warnings, list)
     return [one["text"] for one in warnings]
+
+
+def describe_cluster(known, views=None):
+    """Return the cluster's status document, without the pauses that the agent makes."""
+    return at_once(_cluster_steps(known, views))
+
+
+def describe_one_rack(known, rack):
+    """Like `describe_cluster`, for one rack; None if the rack is unknown."""
+    return at_once(_rack_steps(known, rack))

@@ -46,7 +46,7 @@ def row_of(node_id: NodeId, **more: Any) -> AccountReport:
         "epoch": FIRST_EPOCH,
         "shares": HALF,
         "version": VERSION,
-        "wants": PowerDemand(demand_watts=2000, maximum_watts=4000),
+        "demand": PowerDemand(demand_watts=2000, maximum_watts=4000),
     }
     return AccountReport(**known | more)
 
@@ -64,7 +64,7 @@ def peer(name: str, **more: Any) -> PeerPowerReport:
 
 def view(**more: Any) -> PowerView:
     ledger: dict[str, Any] = {
-        "currency": RACK,
+        "domain_id": RACK,
         "epoch": FIRST_EPOCH,
         "members": (A, B),
         "own_shares": HALF,

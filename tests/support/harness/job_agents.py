@@ -4,9 +4,9 @@ import json
 import signal
 from pathlib import Path
 
-from esnode._aliases._retired.workloads import find_tagged
 from esnode.workloads._process import processes
 from tests.support.harness.agents import AgentProcess, run_esnode, wait_until
+from tests.support.harness.tagged_processes import find_tagged
 
 ENDED = ("succeeded", "failed", "stopped", "interrupted")
 

@@ -104,7 +104,7 @@ def test_damaged_record_is_malformed_or_has_a_printable_reason():
 
 
 def fixed(report):
-    return replace(report, wants=replace(report.wants, gain_ratio=0.0))
+    return replace(report, demand=replace(report.demand, gain_ratio=0.0))
 
 
 def settle(reports, count, passive=()):

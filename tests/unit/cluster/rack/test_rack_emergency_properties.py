@@ -9,7 +9,6 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as some
 
-from cluster._aliases._retired.demand import DemandTracker, PowerSample
 from cluster.rack.emergency import (
     HOLD_SECONDS_MIN,
     MILLION,
@@ -112,30 +111,3 @@ def test_class_throttles_sum_to_the_total(cut_ratio: float, watts_by_class: list
     assert given_watts >= cut_ratio * sum(watts_by_class) * (1 - 1e-9) - 1e-6
     assert given_watts <= cut_ratio * sum(watts_by_class) * (1 + 1e-9) + 1e-6
     assert ratios == sorted(ratios)
-
-
-loads = some.builds(
-    PowerSample,
-    draw_watts=some.one_of(some.none(), some.floats(0.0, 9000.0)),
-    cap_watts=some.one_of(some.none(), some.floats(0.0, 9000.0)),
-    is_capped=some.one_of(some.none(), some.booleans()),
-    floor_watts=some.just(2000),
-    maximum_watts=some.sampled_from((0, 2000, 4000)),
-)
-
-
-@given(some.lists(some.tuples(some.floats(0.0, 20.0), loads, some.booleans()), max_size=25))
-def test_demand_is_between_draw_and_hardware_maximum(
-    story: list[tuple[float, PowerSample, bool]],
-) -> None:
-    demand, now = DemandTracker(), 0.0
-
-    for pause, load, is_any_short in story:
-        now += pause
-        estimate = demand.read(load, now, is_any_short=is_any_short)
-
-        assert 0 <= estimate.demand_watts <= load.maximum_watts
-        assert estimate.is_estimated is (load.draw_watts is None)
-        if load.draw_watts is not None:
-            drawn = min(load.draw_watts - load.floor_watts, load.maximum_watts)
-            assert estimate.demand_watts >= drawn

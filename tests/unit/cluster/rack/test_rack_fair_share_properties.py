@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from cluster._aliases._retired.throughput import Curve, throughput_target
 from cluster.base.ids import NodeId
 from cluster.rack.fair_share import ShareClaim, parked, split, target, water_fill
 from cluster.rack.rebalancing import pair
@@ -37,12 +36,6 @@ all_wants = some.builds(
 )
 racks = some.lists(all_wants, min_size=1, max_size=10).map(
     lambda wanted: {node(number): one for number, one in enumerate(wanted, 1)}
-)
-curves = some.builds(
-    Curve,
-    start_ratio=some.floats(0.0, 0.6),
-    exponent=some.floats(0.05, 1.0),
-    knee_ratio=some.floats(0.61, 1.0),
 )
 budgets = some.integers(1, 200_000)
 shares = some.integers(0, SHARES_TOTAL)
@@ -170,23 +163,6 @@ def test_ranks_of_a_gang_differ_by_rounding_alone(
             ratios.append((above / way, 2 / way))
     for (one_ratio, one_slack), (next_ratio, next_slack) in pairwise(ratios):
         assert abs(one_ratio - next_ratio) <= one_slack + next_slack
-
-
-@given(shares, racks, budgets, some.lists(curves, min_size=10, max_size=10))
-def test_throughput_target_keeps_the_same_bounds(
-    total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int, fitted: list[Curve]
-) -> None:
-    by_node = dict(zip(wanted, fitted, strict=False))
-
-    aims = throughput_target(total, wanted, budget_watts, by_node)
-
-    assert sum(aims.values()) == total
-    assert min(aims.values()) >= 0
-    stopped = parked(total, wanted, budget_watts)
-    for node_id, one in wanted.items():
-        minimum = min(one.minimum_watts, one.maximum_watts)
-        if minimum and node_id not in stopped:
-            assert aims[node_id] >= shares_of(minimum, budget_watts)
 
 
 @given(

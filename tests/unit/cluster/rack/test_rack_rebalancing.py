@@ -4,11 +4,9 @@ peer.
 
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
-from cluster._aliases._retired.throughput import Curve, throughput_target
 from cluster.base.ids import NodeId
 from cluster.rack.rebalancing import (
     GRACE_SECONDS,
@@ -298,16 +296,6 @@ def test_shortage_lists_every_node_below_its_demand() -> None:
     short = rebalancer_with(*rest).short_watts(own, nodes(5), BUDGET.watts, NOW, last_in={})
 
     assert short == {node(1): 2000, node(3): 21}
-
-
-def test_custom_target_function_changes_the_transfers() -> None:
-    curves = {node(1): Curve(knee_ratio=0.25)}
-    received = Rebalancer(partial(throughput_target, curves=curves))
-    received.record_report(row(2, 1500, 4000), NOW)
-
-    given = received.propose_transfers(row(1, 1500, 4000), nodes(2), BUDGET.watts, NOW, last_in={})
-
-    assert given == (ProposedTransfer(to=node(2), shares=500 * SHARES_PER_WATT),)
 
 
 def covered(

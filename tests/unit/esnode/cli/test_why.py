@@ -8,7 +8,6 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cluster.base.structs import replace
-from esnode._aliases._retired.status import describe_cluster
 from esnode.cli import cli
 from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_dry_run
@@ -17,7 +16,7 @@ from esnode.control.status import describe_control
 from esnode.display.gpu_names import named_gpus
 from esnode.workloads._inventory.pace import Training
 from tests.support.builders.action_cases import rules
-from tests.support.builders.cluster_known import known, member
+from tests.support.builders.cluster_known import describe_cluster, known, member
 from tests.support.builders.power_documents import (
     domain_document,
     founded,

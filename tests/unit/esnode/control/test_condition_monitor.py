@@ -11,7 +11,6 @@ from cluster.base._members import MemberState
 from cluster.base.structs import replace
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
 from cluster.rack.wire import decode_node_state, encode_node_state
-from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.health import WARNING_CODES, exit_code
 from esnode.control import conditions
 from esnode.control.conditions import ConditionMonitor
@@ -19,7 +18,7 @@ from esnode.federation.condition_flags import conditions_of, flags_of
 from esnode.federation.status import ReportedNodeState
 from esnode.power.gate import PowerGate
 from esnode.readings.older_agents import decode_event
-from tests.support.builders.cluster_known import STATE, codes, known, member
+from tests.support.builders.cluster_known import STATE, codes, describe_cluster, known, member
 from tests.support.builders.identities import NOW
 
 CAPPED = Condition.of(ConditionKind.POWER_CAPPED)

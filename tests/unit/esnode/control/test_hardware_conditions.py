@@ -12,7 +12,6 @@ import pytest
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition
 from cluster.rack.migration.policy import NodeConditions
-from esnode._aliases._retired.telemetry import parse_supplies
 from esnode._cluster_jobs.queries.gpu_listing import GpuLister
 from esnode._cluster_jobs.queries.listing import JobLister
 from esnode._cluster_jobs.queries.listing_wire import ListedJob
@@ -21,14 +20,14 @@ from esnode.cli.status import _problem_lines
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.status_conditions import telemetry_conditions
 from esnode.daemon._assembly.migration import _excluded_gpus
-from esnode.drivers.ipmi_supplies import missing_supplies
+from esnode.drivers.ipmi_supplies import missing_supplies, parse_supply_states
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable
 from esnode.federation.node_state import digest
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, NvmeHealth, NvmeReading
-from esnode.readings.power import IpmiReading
+from esnode.readings.power import IpmiReading, SupplyReading
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.readings.system import ArrayReading
@@ -62,7 +61,8 @@ def conditions(**parts):
 
 
 def supply_faults(text, seen):
-    ipmi = IpmiReading(supplies=parse_supplies(text), missing_supplies=missing_supplies(text, seen))
+    supplies = tuple(one for one in parse_supply_states(text) if isinstance(one, SupplyReading))
+    ipmi = IpmiReading(supplies=supplies, missing_supplies=missing_supplies(text, seen))
     return [one.subject for one in conditions(ipmi=ipmi) if one.kind == "supply_fault"]
 
 

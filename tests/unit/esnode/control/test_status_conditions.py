@@ -6,7 +6,6 @@ import pytest
 
 from cluster.base._members import MemberState
 from cluster.rack.model import RackBudgetSummary
-from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import summary
 from esnode.control.cooling.monitor import ThermalMonitor
@@ -17,7 +16,7 @@ from esnode.display.table import TableStyle
 from esnode.federation.status import ReportedNodeState
 from esnode.readings.snapshot import RatesState
 from esnode.telemetry.degradation import Thresholds, diagnose
-from tests.support.builders.cluster_known import R02, STATE, codes, known, member
+from tests.support.builders.cluster_known import R02, STATE, codes, describe_cluster, known, member
 from tests.support.builders.gpu_machines import gpu, machine
 
 

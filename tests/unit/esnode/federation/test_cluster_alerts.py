@@ -8,12 +8,11 @@ import pytest
 from cluster.base._members import MemberState
 from cluster.rack.conditions import KIND_TRAITS, Condition, Severity
 from cluster.rack.model import RackBudgetSummary
-from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.alerts import _render
 from esnode.display.cluster_text import plain
 from esnode.federation.status import ReportedNodeState
 from esnode.sdk._alerts import _NEXT_STEPS, _alert, _importance, list_alerts, standalone_alerts
-from tests.support.builders.cluster_known import STATE, known, member
+from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.builders.identities import NOW
 from tests.support.harness.agents import REPOSITORY
 

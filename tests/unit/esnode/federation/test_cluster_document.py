@@ -10,7 +10,6 @@ import pytest
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeName, RackId
 from cluster.rack.model import NodeState, RackBudgetSummary, RackState, Total
-from esnode._aliases._retired.status import describe_cluster, describe_one_rack
 from esnode.federation.status import RemoteView, ReportedNodeState, _versions, disagreements
 from esnode.federation.status_rows import rack_state
 from esnode.federation.status_warnings import ClusterFaults
@@ -21,6 +20,8 @@ from tests.support.builders.cluster_known import (
     R02,
     STATE,
     codes,
+    describe_cluster,
+    describe_one_rack,
     known,
     member,
     node_id,

@@ -4,9 +4,16 @@ from dataclasses import replace
 
 from cluster.base._members import MemberState
 from cluster.rack.model import JobCounts, RackBudgetSummary, RackState, Total
-from esnode._aliases._retired.status import describe_cluster
 from esnode.federation.status import ReportedNodeState
-from tests.support.builders.cluster_known import R02, STATE, codes, known, member, node_id
+from tests.support.builders.cluster_known import (
+    R02,
+    STATE,
+    codes,
+    describe_cluster,
+    known,
+    member,
+    node_id,
+)
 
 
 def test_cluster_totals_count_jobs_and_stranded_watts() -> None:

@@ -9,7 +9,7 @@ import trio.testing
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeName, RackId
 from cluster.rack.report import NodeReport, encode_report
-from esnode._aliases._retired.status import state_ages
+from esnode.federation.stats import _state_ages
 from esnode.federation.view import DETAIL_SECONDS, VIEWS_SECONDS, ClusterView
 from tests.support.builders.asked_host import AskedHost, place, report
 from tests.support.builders.cluster_known import R01, R02, known, member, node_id
@@ -147,7 +147,10 @@ def test_reimaged_rack_peer_has_one_series() -> None:
     new = replace(member(3), name=NodeName("n2"), state_age_seconds=0.5)
     gossip = known(old, new, member(4), member(5, rack=R02)).view.gossip
 
-    assert state_ages(gossip, R01) == ((("n2",), 0.5), (("n4",), None))
+    assert _state_ages(member for member in gossip.members if member.rack == R01) == (
+        (("n2",), 0.5),
+        (("n4",), None),
+    )
 
 
 @pytest.mark.parametrize(

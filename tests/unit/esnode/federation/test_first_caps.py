@@ -10,9 +10,8 @@ import pytest
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.model import RackBudgetSummary
-from esnode._aliases._retired.status import describe_cluster
 from esnode.federation.status import ReportedNodeState
-from tests.support.builders.cluster_known import STATE, known, member
+from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.builders.rack_documents import RACK, B, row_of
 
 FIRST = row_of(B, version=NO_VERSION)

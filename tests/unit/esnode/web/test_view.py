@@ -16,7 +16,6 @@ from hypothesis import strategies as st
 
 from cluster.base._members import MemberState
 from cluster.rack._work import NamedJob, WorkDigest
-from esnode._aliases._retired.status import describe_cluster
 from esnode._web.address import Address
 from esnode._web.trends import Stored, Trends
 from esnode.accounting.report import build_report
@@ -25,7 +24,7 @@ from esnode.api.negotiate import _wants_html
 from esnode.federation.status import ReportedNodeState
 from esnode.power._wiring.ids import rack_tag
 from esnode.runtime.clock import unix_seconds
-from tests.support.builders.cluster_known import STATE, known, member
+from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.harness.web_pages import Pages, figures, visible_text
 
 HOSTILE = '<script>alert(1)</script>"><img src=x onerror=alert(1)>`<b>`{{7*7}}\u202e'

@@ -68,7 +68,7 @@ ROWS = st.builds(
     epoch=EPOCHS,
     shares=SHARES,
     version=VERSIONS,
-    wants=WANTS,
+    demand=WANTS,
     is_refusing=st.booleans(),
     is_frozen=st.booleans(),
     promises=st.lists(
@@ -87,7 +87,7 @@ FROZEN = st.builds(Frozen, rank=st.integers(0, 9), digest=st.binary(min_size=16,
 LEDGER_STATES = st.builds(
     LedgerState,
     node_id=IDS,
-    currency=st.just(PowerDomainId("rack:r01")),
+    domain_id=st.just(PowerDomainId("rack:r01")),
     incarnation=NUMBERS,
     epoch=st.none() | EPOCHS,
     members=MEMBERS,

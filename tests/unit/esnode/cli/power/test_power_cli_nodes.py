@@ -14,10 +14,10 @@ import pytest
 from cluster.identity.credentials import load_operator
 from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
 from cluster.rack.units import FIRST_EPOCH
-from esnode._aliases._retired.cli import fetch_power_context
 from esnode.cli.cluster.admission import OperatorSession
 from esnode.cli.power.client import sign
 from esnode.client import socket_endpoint
+from esnode.sdk._base.context import fetch_context
 from tests.support.builders.cluster_documents import node, rack, status_document
 from tests.support.builders.power_documents import (
     RACK,
@@ -202,7 +202,7 @@ def test_command_is_not_signed_if_the_log_changed_after_preview(
         path=machine.keys,
         keys=load_operator(machine.keys),
     )
-    looked = fetch_power_context(speaks)
+    looked = fetch_context(speaks)
     machine.run("revoke", "gpu-04", "--yes")
 
     with pytest.raises(SystemExit) as ended:

@@ -5,7 +5,7 @@ import os
 import click
 import pytest
 
-from esnode._aliases._retired.cli import kubectl_endpoint
+from esnode.cli.shared.context import agent_locator
 from esnode.client import AgentForbids, AgentUnreachable, request_document
 from tests.support.harness.programs import write_program
 
@@ -32,7 +32,7 @@ def context(tmp_path, monkeypatch):
 
 
 def test_requests_and_errors_pass_through_the_first_pod_that_answers(context):
-    endpoint = kubectl_endpoint(context, "kubernetes://esnode")
+    endpoint = agent_locator(context).control("kubernetes://esnode")
 
     assert request_document(endpoint, "/v1/cluster", schema="x")["path"] == "/v1/cluster"
     with pytest.raises(AgentForbids) as refused:
@@ -50,4 +50,4 @@ def test_requests_and_errors_pass_through_the_first_pod_that_answers(context):
 )
 def test_failure_of_kubectl_is_explained(context, target, message):
     with pytest.raises(AgentUnreachable, match=message):
-        kubectl_endpoint(context, f"kubernetes://{target}")
+        agent_locator(context).control(f"kubernetes://{target}")

@@ -70,7 +70,7 @@ async def send(*envelopes, trust="users", seconds=0):
     work = SimpleNamespace(job_table=JobTable([submitted(user="alice")]), started=begun)
     peers = SimpleNamespace(own=lambda: OWNER, ask=ask)
     account = LocalAccounts(own_uid=0, name_of={1000: "alice"}.get)
-    unused = dict.fromkeys(("placer", "unix_clock", "why_closed", "check_room"))
+    unused = dict.fromkeys(("scheduler", "unix_clock", "why_closed", "check_room"))
     admission = JobAdmission(work=work, account=account, takes=trust, **unused)
     server = ForwardedRequests(
         work=work, peers=peers, admission=admission, verify_operator=verify, execute=execute

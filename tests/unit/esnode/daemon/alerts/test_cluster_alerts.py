@@ -11,7 +11,6 @@ import trio
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
 from cluster.transport.stream_frames import BODY_BYTES_MAX
-from esnode._aliases._retired.status import describe_cluster
 from esnode.api.metrics import answer_metrics
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.config import Config
@@ -27,7 +26,7 @@ from esnode.daemon._alerts.tracker import (
 from esnode.daemon.insights import _make_cluster_alerts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.policy.alerts import _make_receivers
-from tests.support.builders.cluster_known import R02, known, member
+from tests.support.builders.cluster_known import R02, describe_cluster, known, member
 
 URL = "https://hooks.example.com/secret"
 

@@ -395,7 +395,7 @@ def test_the_same_machine_is_not_retired_twice() -> None:
 
 def test_last_member_cannot_be_retired() -> None:
     alone = founded(1)
-    off = machine(1, state="failed", is_asked=False)
+    off = machine(1, state="failed", is_queried=False)
 
     with pytest.raises(PowerCommandError, match="at least one member must remain"):
         retire(alone, who=off, known=known(slot(1)), is_insisting=True)

@@ -97,7 +97,7 @@ def test_ratios_parse_exactly_and_weights_are_integers() -> None:
 def test_genesis_file_yields_a_consistent_command() -> None:
     planned = plan(FILE)
 
-    assert planned.founded == GenesisCommand(
+    assert planned.genesis == GenesisCommand(
         domain_id=RACK,
         budget_watts=20_000,
         margin_ppm=50_000,
@@ -109,7 +109,7 @@ def test_genesis_file_yields_a_consistent_command() -> None:
         ),
         shares=((node_id(1), SHARES_TOTAL // 2), (node_id(2), SHARES_TOTAL // 2)),
     )
-    encode_power_command(planned.founded)
+    encode_power_command(planned.genesis)
 
 
 def test_genesis_preview_watts_fit_the_budget() -> None:
@@ -156,7 +156,7 @@ def test_genesis_allocates_all_shares(one: str, two: str, shares: tuple[int, int
         'node = "gpu-02"', f'node = "gpu-02"\n{two}'
     )
 
-    given = plan(text).founded.shares
+    given = plan(text).genesis.shares
 
     assert tuple(held for _, held in given) == shares
     assert sum(held for _, held in given) == SHARES_TOTAL
@@ -228,7 +228,7 @@ def test_a_node_of_another_rack_is_refused_in_a_rack_but_not_in_a_row() -> None:
         plan(FILE, machines)
     row = plan(FILE.replace('rack = "r01"', 'currency = "row:3"'), machines)
     assert row.genesis.domain_id == "row:3"
-    assert plan(FILE.replace('rack = "r01"', 'domain = "row:3"'), machines).founded == row.founded
+    assert plan(FILE.replace('rack = "r01"', 'domain = "row:3"'), machines).genesis == row.genesis
 
 
 def test_a_second_genesis_is_refused() -> None:
@@ -241,7 +241,7 @@ def test_a_second_genesis_is_refused() -> None:
 def test_reimaged_node_resolves_to_its_unremoved_key() -> None:
     machines = (machine(1), machine(7, name="gpu-02", state="removed"), machine(2))
 
-    assert plan(FILE, machines).founded.slots[1].node_id == node_id(2)
+    assert plan(FILE, machines).genesis.slots[1].node_id == node_id(2)
 
 
 def test_ambiguous_node_name_is_rejected() -> None:
@@ -289,8 +289,8 @@ def test_proposed_file_is_a_valid_genesis_file() -> None:
     planned = plan(text)
 
     assert read_rack_spec(tomllib.loads(text)) == proposal.spec
-    assert planned.founded.margin_ppm == MARGIN_PPM_DEFAULT
-    assert planned.founded.budget_watts == 7100 + 2 * (1000 + 5600)
+    assert planned.genesis.margin_ppm == MARGIN_PPM_DEFAULT
+    assert planned.genesis.budget_watts == 7100 + 2 * (1000 + 5600)
 
 
 def test_a_proposal_offers_a_slot_for_a_later_machine() -> None:

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from esnode._aliases._retired.power import UncappedLoadSampler, held_back_watts
 from esnode.drivers.drm import Amd, DrmDriver
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import (
@@ -20,66 +19,14 @@ from esnode.power.measure.supply import Efficiency
 from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.power.plan.split import NodePart
 from esnode.readings._clock_causes import slowest_gpu
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import PowerState, RaplZoneState, Snapshot
+from esnode.readings.snapshot import PowerState, RaplZoneState
 from tests.support.builders.drm_trees import write_amd
 from tests.support.builders.load_snapshots import snapshot
 
 EXACT = Efficiency(points=((0, 1.0),))
-
-
-def learned(*seen: tuple[Snapshot, float | None]) -> int:
-    rest, learning = UncappedLoadEstimator(100), UncappedLoadSampler()
-    for second, (one, devices_watts) in enumerate(seen, 1):
-        learning.observe(rest, one, devices_watts, kept=None, efficiency=EXACT, now=float(second))
-    return rest.watts
-
-
-def test_uncapped_load_is_learned_from_steady_readings() -> None:
-    assert learned((snapshot(500, 900), 500.0), (snapshot(501, 902), 501.0)) > 400
-
-
-@pytest.mark.parametrize(
-    "seen",
-    [
-        pytest.param([(snapshot(100, 900), 100.0)], id="one look alone"),
-        pytest.param(
-            [(snapshot(100, 300), 100.0), (snapshot(300, 1200), 300.0)], id="both on their way"
-        ),
-        pytest.param(
-            [(snapshot(500, 900), 500.0), (snapshot(501, 902), None)],
-            id="a device that says nothing",
-        ),
-        pytest.param(
-            [
-                (snapshot(500, 900), 500.0),
-                (snapshot(501, 902, meter_age_seconds=30.0), 501.0),
-            ],
-            id="an old meter",
-        ),
-        pytest.param(
-            [
-                (snapshot(500, 900), 500.0),
-                (snapshot(501, 902, is_estimated=True), 501.0),
-            ],
-            id="a model",
-        ),
-        pytest.param(
-            [
-                (snapshot(500, 900), 500.0),
-                (snapshot(501, 902, gpu_age_seconds=5.0), 501.0),
-            ],
-            id="an old device",
-        ),
-    ],
-)
-def test_uncapped_load_is_not_learned_from_unreliable_readings(
-    seen: list[tuple[Snapshot, float | None]],
-) -> None:
-    assert learned(*seen) == 100
 
 
 def test_node_draw_uses_the_meter_or_else_device_sum() -> None:
@@ -103,25 +50,6 @@ def test_cpu_loads_are_keyed_by_rapl_zone() -> None:
     one = replace(snapshot(500, 900), power=PowerState(zones=(zone,)))
 
     assert device_loads(one)["intel-rapl:0"] == DeviceLoad(draw_watts=90.0, is_capped=None)
-
-
-@pytest.mark.parametrize(
-    ("reasons", "limit_watts", "room_watts"),
-    [
-        pytest.param(("sw_power_cap",), 450, 250.0, id="held back"),
-        pytest.param(("sw_power_cap",), 700, 0.0, id="held back at the highest that there is"),
-        pytest.param((), 450, 0.0, id="free"),
-        pytest.param(None, 450, None, id="says nothing"),
-    ],
-)
-def test_held_back_watts_are_the_room_above_a_throttled_limit(
-    reasons: tuple[str, ...] | None, limit_watts: int, room_watts: float | None
-) -> None:
-    limits = LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)
-    part = NodePart(range=limits, demand_watts=None, is_settable=True, enforced_watts=limit_watts)
-    loads = device_loads(snapshot(500, 900, reasons=reasons))
-
-    assert held_back_watts(loads, [part], EXACT) == room_watts
 
 
 def test_demand_is_relative_to_floor_and_within_hardware_range() -> None:
@@ -155,23 +83,6 @@ def test_watts_reserved_for_jobs_count_as_demand_while_idle() -> None:
     assert [one.minimum_watts for one in wants] == [0, 150]
     assert wants[0].demand_watts < 150
     assert wants[1].demand_watts == 150
-
-
-@pytest.mark.parametrize(
-    ("age_seconds", "surplus_watts"),
-    [
-        pytest.param(0.2, 50, id="read after the cap had settled"),
-        pytest.param(0.9, 0, id="read before"),
-    ],
-)
-def test_draw_before_a_cap_settles_is_not_surplus(age_seconds: float, surplus_watts: int) -> None:
-    rest, learning = UncappedLoadEstimator(100), UncappedLoadSampler()
-    seen = snapshot(500, 750, meter_age_seconds=age_seconds)
-
-    for now in (10.0, 10.5):
-        learning.observe(rest, seen, 500.0, kept=(650, 10.0), efficiency=EXACT, now=now)
-
-    assert rest.surplus_watts == surplus_watts
 
 
 def test_surplus_is_measured_from_when_the_cap_settled() -> None:

@@ -32,7 +32,7 @@ def test_gain_is_neutral_beside_older_peers_and_zero_while_frozen(bursty):
     for policy in ({}, {"older_peers": tuple(rack.nodes)[1:]}, {"is_frozen": True}):
         node._link.apply(CapPolicy(**policy))
         rack.world.run_until(rack.world.now + 10)
-        gains.append(node.power.view(node.now).wants.gain_ratio)
+        gains.append(node.power.view(node.now).demand.gain_ratio)
 
     assert 0 < gains[0] < 1
     assert gains[1:] == [1, 0]

@@ -11,8 +11,8 @@ from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.rows import PendingTransfer
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
-from esnode._aliases._retired.rack_draw import rack_draw
 from esnode.power.measure.settling import ObservedSettleTime
+from esnode.power.report._draw import domain_draw
 from esnode.power.report.status import SCHEMA, PowerStatus, RowFact
 from esnode.power.report.status_rack import slots_of
 from esnode.readings._older_power import draw_of_domain
@@ -379,17 +379,25 @@ def test_rack_draw_is_unknown_while_a_member_without_a_slot_is_silent(has_left, 
     silent = replace(KNOWN.peer_reports[B], age_seconds=600.0, has_left=has_left)
     reports = {**KNOWN.peer_reports, NodeId(b"z" * 16): silent}
 
-    assert (rack_draw(CONFIG, reports, None)[0] is not None) == is_known
+    assert domain_draw(CONFIG, reports, None, None)["is_complete"] == is_known
 
 
 def test_rack_draw_matches_the_document_and_is_unknown_with_a_stale_node() -> None:
     reports = dict(KNOWN.peer_reports)
     static_watts = slots_of(CONFIG).unmetered_watts
 
-    assert rack_draw(CONFIG, reports, None)[0] == domain_id()["draw_watts"] + static_watts
+    assert (
+        domain_draw(CONFIG, reports, None, None)["watts"]
+        == domain_id()["draw_watts"] + static_watts
+    )
     reports[B] = replace(reports[B], age_seconds=60.0)
-    assert rack_draw(CONFIG, reports, None) == (None, "")
-    assert rack_draw(CONFIG, reports, 5000.4) == (5000, "rack meter")
+    assert not domain_draw(CONFIG, reports, None, None)["is_complete"]
+    metered = domain_draw(CONFIG, reports, 5000.4, None)
+    assert (metered["watts"], metered["source"], metered["is_complete"]) == (
+        5000,
+        "rack meter",
+        True,
+    )
 
 
 @pytest.mark.parametrize(("reported_watts", "total_watts"), [(4500.0, 8795), (3000.0, 7800)])

@@ -7,7 +7,6 @@ import pytest
 from cluster.base._members import MemberState
 from cluster.rack._work import NamedJob, WorkDigest
 from cluster.rack.model import RackBudgetSummary, RackState, Total
-from esnode._aliases._retired.status import describe_cluster
 from esnode._web.headline import rack_headline
 from esnode.cli.cluster.screen import StatusOptions, render
 from esnode.display._verdict import power_text, verdict_lines, work_lines
@@ -15,7 +14,14 @@ from esnode.display.table import TableStyle
 from esnode.federation.status import ReportedNodeState
 from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
 from esnode.readings._older_power import draw_of_domain
-from tests.support.builders.cluster_known import R02, STATE, known, member, node_id
+from tests.support.builders.cluster_known import (
+    R02,
+    STATE,
+    describe_cluster,
+    known,
+    member,
+    node_id,
+)
 from tests.support.builders.power_documents import (
     domain_document,
     founded,

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from esnode._aliases._retired.telemetry import choose_node_power, supply_input_watts
 from esnode.readings.power import (
     ChassisPowerReading,
     IpmiReading,
     PowerReading,
 )
 from esnode.readings.sample import Reading
+from esnode.telemetry.derive.node_meters import select_meter, supply_watts
 from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from tests.support.builders.power_readings import METER, dcmi, fold_once, sensor
 from tests.support.builders.samples import cpu_at, sample, zone, zones_at
@@ -84,7 +84,7 @@ CHASSIS = ChassisPowerReading(power_watts=8000.0)
 def test_node_power_uses_the_best_fresh_meter(
     reading: Reading, expected: tuple[float, str, float] | None
 ) -> None:
-    node = choose_node_power(reading, now=100.0)
+    node, _ = select_meter(reading, now=100.0)
 
     assert expected == (node and (node.power_watts, node.source, node.age_seconds))
     assert node is None or not node.is_estimated
@@ -108,7 +108,9 @@ def test_the_inputs_of_supplies_are_summed_and_nothing_else(
 ) -> None:
     sensors = tuple(sensor(name, 10.0 * (i + 1)) for i, name in enumerate(names))
 
-    assert supply_input_watts(sensors) == expected
+    inputs = supply_watts(sensors, "input")
+
+    assert (sum(inputs) if inputs else None) == expected
 
 
 def test_model_estimates_node_power_without_a_meter() -> None:

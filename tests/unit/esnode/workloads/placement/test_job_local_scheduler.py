@@ -157,7 +157,7 @@ def preempting(why_not: str):
 def test_restartable_job_is_preempted_with_a_resume_time():
     decided = preempting("")
 
-    (room,) = decided.rooms
+    (room,) = decided.preemptions
     (making,) = room.victims
     assert (room.for_job, room.level) == (OTHER, "L6")
     assert (making.job, making.purpose) == (JOB, StopPurpose.REQUEUE)
@@ -167,7 +167,7 @@ def test_restartable_job_is_preempted_with_a_resume_time():
 
 
 def test_observe_mode_plans_preemption_without_acting():
-    (room,) = preempting("control_preemption is observe").rooms
+    (room,) = preempting("control_preemption is observe").preemptions
 
     assert room.pending_reason(JobActionPermit(refusal="it is observed")).startswith(
         "would preempt victim"
@@ -175,11 +175,11 @@ def test_observe_mode_plans_preemption_without_acting():
 
 
 def test_preemption_off_plans_nothing():
-    assert preempting("control_preemption is off").rooms == ()
+    assert preempting("control_preemption is off").preemptions == ()
 
 
 def test_pause_reason_ending_in_off_is_not_taken_for_the_mode():
-    assert len(preempting("preemption is paused: fans switched off").rooms) == 1
+    assert len(preempting("preemption is paused: fans switched off").preemptions) == 1
 
 
 def test_preempted_job_is_immune_and_capacity_goes_to_the_preemptor():

@@ -9,11 +9,11 @@ import sys
 
 import pytest
 
-from esnode._aliases._retired.workloads import find_tagged
 from esnode.workloads._process import processes
 from esnode.workloads.supervisor import processes as seen_by_supervisor
 from esnode.workloads.supervisor.processes import EnvironmentReader
 from tests.support.harness.agents import wait_until
+from tests.support.harness.tagged_processes import find_tagged
 
 pytestmark = pytest.mark.xdist_group("named processes")
 """These tests scan all processes of the machine, so they must not run in parallel."""

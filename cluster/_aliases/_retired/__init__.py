@@ -1,1 +1,0 @@
-"""Code that only released names keep alive. The tables in `cluster._aliases` lead here."""
