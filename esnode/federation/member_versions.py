@@ -20,7 +20,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.node.member_state import state_of
 from cluster.rack.wire import decode_rack_state
 from esnode.readings._features import Feature
-from esnode.readings.older_agents import parse_release
+from esnode.readings.releases import parse_release
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime.state_file import StateFile
 

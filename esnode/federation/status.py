@@ -54,7 +54,7 @@ from esnode.federation.status_warnings import ClusterFaults, find_warnings
 from esnode.power.report._cause import cause_in
 from esnode.power.report._rack_verdict import describe_work, verdict_of_summary, work_of_nodes
 from esnode.power.report.status import BudgetConsumers
-from esnode.readings.older_agents import parse_release
+from esnode.readings.releases import parse_release
 from esnode.readings.schemas._cluster_parts import MembershipView, PeerMembershipView
 from esnode.readings.schemas._membership import RackDetail
 from esnode.readings.schemas._verdict import RackVerdict

@@ -37,7 +37,7 @@ from esnode.power.report._verdict import bound_problem
 from esnode.power.report.shadow import OBSERVING_FLAG, is_observing
 from esnode.readings._domain_draw import exceeded_bound
 from esnode.readings.codes import WarningCode, warning_code_of
-from esnode.readings.older_agents import parse_release
+from esnode.readings.releases import parse_release
 from esnode.readings.schemas.cluster import ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import TypeVar
 
-from esnode.readings.older_agents import parse_release
+from esnode.readings.releases import parse_release
 
 _Node = TypeVar("_Node")
 Release = tuple[int, int]

@@ -160,12 +160,6 @@ def start_error(text: str) -> str:
     return error or phrase
 
 
-def parse_release(version: str) -> tuple[int, int] | None:
-    """Return the major and minor number of a version; None if it has none."""
-    match = re.match(r"(\d{1,6})\.(\d{1,6})", version)
-    return None if match is None else (int(match[1]), int(match[2]))
-
-
 # Matches `needs 2 GPUs, and 0 of 8 are free: 6 are allocated to X, 2 are allocated to Y`.
 _ALL_ALLOCATED = re.compile(
     r"needs \d+ GPUs?, and 0 of (\d+) are free: \d+ (?:is|are) allocated to [^;,]+"

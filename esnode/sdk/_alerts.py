@@ -21,7 +21,7 @@ from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.readings._ignoring.kinds import can_ignore
 from esnode.readings.codes import WarningCode, warning_code_of
-from esnode.readings.older_agents import parse_release
+from esnode.readings.releases import parse_release
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 from esnode.runtime.clock import monotonic_seconds
 
