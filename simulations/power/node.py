@@ -215,10 +215,10 @@ class PowerNode:
             settle_seconds=self._settle_seconds,
         )
         self.power = self._make(
-            own=self.node_id,
+            own_id=self.node_id,
             rack_domain_id=self._rack_domain_id,
             ledgers=ledgers,
-            may_found=True,
+            may_open=True,
             actuator=actuator,
             signer=self._signer,
             verifier=self._verifier,

@@ -29,7 +29,7 @@ def rack(tmp_path, monkeypatch):
 async def cap_at_350_watts(rack, node):
     rack.sign(rack.genesis(150, node))
     await until(lambda: node.state == "enforcing" and node.device.enforced_watts == 350)
-    assert await node.host.kept() is None
+    assert await node.host.wait_persisted() is None
 
 
 def is_ungoverned(node):
@@ -43,7 +43,7 @@ async def test_default_limit_is_restored_only_once(rack):
         rack.sign(REMOVAL)
         await until(lambda: is_ungoverned(node) and node.device.enforced_watts == 700)
         await until(lambda: not has_budget_limits(node.machine.folder / "power"))
-        assert await node.host.kept() is None
+        assert await node.host.wait_persisted() is None
     node.device.enforced_watts = node.device.requested_watts = 555
 
     async with node.running():
@@ -85,7 +85,7 @@ async def test_node_that_requires_a_budget_stays_lowest(rack):
         rack.sign(REMOVAL)
         await until(lambda: "power_budget_racks" in node.controller.deps.gate.reason)
         await until(lambda: node.device.enforced_watts == 200)
-        assert await node.host.kept() is None
+        assert await node.host.wait_persisted() is None
 
     async with node.running():
         await until(lambda: is_ungoverned(node) and node.device.enforced_watts == 700)

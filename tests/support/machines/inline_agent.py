@@ -156,4 +156,4 @@ class InlineAgent:
         if self.node.power.static_reason:
             return False
         in_force = await self.writer.set_cap(cap_watts, "test", lambda *_: None)
-        return in_force == cap_watts and not self.writer.standing
+        return in_force == cap_watts and not self.writer.ongoing_problems

@@ -59,7 +59,7 @@ def test_largest_payload_is_accepted_and_no_larger(authenticator):
 def test_learning_the_current_incarnation_again_admits_no_replay(authenticator):
     authenticator.open(datagram(), SOURCE, 0.0)
 
-    authenticator.floor(SENDER, 1)
+    authenticator.set_minimum_epoch(SENDER, 1)
 
     assert authenticator.open(datagram(), SOURCE, 0.0) is DropReason.REPLAYED
 
@@ -107,7 +107,7 @@ def test_new_incarnation_starts_with_an_empty_replay_window(authenticator, seque
     version = Version(epoch=2, sequence=sequence)
     first = seal(b"payload", cluster_id=CLUSTER, sender=SENDER, version=version, signer=SIGNER)
 
-    authenticator.floor(SENDER, 2)
+    authenticator.set_minimum_epoch(SENDER, 2)
 
     assert authenticator.open(datagram(sequence=2), SOURCE, 0.0) is DropReason.REPLAYED
     assert isinstance(authenticator.open(first, SOURCE, 0.0), Envelope)
@@ -124,7 +124,7 @@ def test_new_incarnation_may_start_below_the_previous_sequence(authenticator):
     version = Version(epoch=2, sequence=1)
     first = seal(b"payload", cluster_id=CLUSTER, sender=SENDER, version=version, signer=SIGNER)
 
-    authenticator.floor(SENDER, 2)
+    authenticator.set_minimum_epoch(SENDER, 2)
 
     assert isinstance(authenticator.open(first, SOURCE, 0.0), Envelope)
 

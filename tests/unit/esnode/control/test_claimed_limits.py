@@ -62,13 +62,13 @@ async def limits(gpu, tmp_path):
 
 async def test_an_administrators_pending_limit_is_the_original(gpu, limits):
     gpu.requested_watts = 450
-    assert await limits.look("a") == 450
+    assert await limits.poll("a") == 450
 
 
 async def test_a_limit_that_is_lifted_before_it_applies_is_restored(gpu, limits):
-    limits.hold("a", 200, 700)
+    limits.claim("a", 200, 700)
     await limits.write()
-    limits.follow("a", None)
+    limits.update_target("a", None)
     await limits.write()
     gpu.enforced_watts = 200
     await limits.write()

@@ -90,16 +90,16 @@ def test_closed_gate_is_a_warning_and_a_drain_reason_after_ten_seconds(monitor, 
     gate = monitor.power.gate
     gate.close("the GPUs ignore their limits", is_governed=True)
     monitor.update([])
-    assert (monitor.conditions, monitor.look().closed_gate) == ((), "")
+    assert (monitor.conditions, monitor.poll().closed_gate) == ((), "")
 
     clock.now += 10
     monitor.update([])
     (found,) = monitor.conditions
     assert (found.kind, found.severity) == ("power_gate_closed", Severity.WARNING)
-    assert monitor.look().closed_gate == found.message
+    assert monitor.poll().closed_gate == found.message
 
     gate.open()
-    assert monitor.look().closed_gate == ""
+    assert monitor.poll().closed_gate == ""
 
 
 @pytest.mark.parametrize(

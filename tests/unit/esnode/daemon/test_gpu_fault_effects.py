@@ -32,7 +32,7 @@ def uncorrected(count):
 
 MISMATCH = source("gpu", reason=str(explain_unavailable("nvmlInit_v2", 18, "")))
 FAULTS = {
-    "Xid 48": ("gpu_fault", {"troubles": (GpuFault(gpu=GPU, line=f"GPU {GPU}: Xid 48"),)}),
+    "Xid 48": ("gpu_fault", {"faults": (GpuFault(gpu=GPU, line=f"GPU {GPU}: Xid 48"),)}),
     "asks for a reset": ("gpu_fault", gpu(recovery_action=1)),
     "asks for a reboot": ("gpu_fault", gpu(recovery_action=2)),
     "remapping failed": ("gpu_fault", gpu(is_remap_failed=True)),

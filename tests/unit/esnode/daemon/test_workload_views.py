@@ -127,7 +127,7 @@ async def views(agent):
     steps = await _plan_local(migration.scheduler, migration.plan_scheduler_drain)
     jobs, _ = decode_job_list(encode_job_list(*migration.listing.own_jobs(is_all=False)))
     local = [view.job.name for view in node.work.views()]
-    local += [other.owner.line for other in node.work.others.now]
+    local += [other.owner.display_name for other in node.work.others.now]
     _, _, facts = PolicyEngine(node.policies._deps, None).survey()
     analysis = Engine({})
     analysis.update(agent.snapshot, node.insights.aiops._context(agent.snapshot))

@@ -74,7 +74,7 @@ ROWS = st.builds(
     promises=st.lists(
         st.builds(PendingTransfer, to=IDS, sequence=NUMBERS, shares=SHARES), max_size=3
     ).map(tuple),
-    credits=st.lists(st.builds(Credit, giver=IDS, sequence=NUMBERS), max_size=3).map(tuple),
+    credits=st.lists(st.builds(Credit, donor=IDS, sequence=NUMBERS), max_size=3).map(tuple),
 )
 MESSAGES = st.one_of(
     st.builds(AccountUpdate, row=ROWS, is_urgent=st.booleans()),
@@ -107,7 +107,7 @@ ENTRIES = st.one_of(
     st.builds(Started, incarnation=NUMBERS),
     st.builds(Opened, epoch=EPOCHS, members=MEMBERS, own_shares=SHARES, version=VERSIONS),
     st.builds(Debited, to=IDS, sequence=NUMBERS, shares=SHARES),
-    st.builds(Credited, giver=IDS, sequence=NUMBERS, shares=SHARES),
+    st.builds(Credited, donor=IDS, sequence=NUMBERS, shares=SHARES),
     st.builds(Settled, to=IDS, sequence=NUMBERS),
     st.builds(BudgetTaken, version=VERSIONS),
     st.builds(Complied, version=VERSIONS),
@@ -117,7 +117,7 @@ ENTRIES = st.one_of(
         Switched, epoch=EPOCHS, members=MEMBERS, own_shares=SHARES, statement=st.binary(max_size=9)
     ),
     st.builds(Quarantined, reason=st.text("abc", max_size=9)),
-    st.builds(LedgerSnapshot, book=LEDGER_STATES),
+    st.builds(LedgerSnapshot, state=LEDGER_STATES),
 )
 _LEAVES = st.none() | st.booleans() | st.integers(-(2**63), 2**63) | st.text(max_size=9)
 _FLAT = _LEAVES | st.binary(max_size=20) | st.lists(_LEAVES | st.binary(), max_size=4).map(tuple)

@@ -88,9 +88,9 @@ def test_power_shortage_migrates_only_running_gpu_jobs() -> None:
 @pytest.mark.parametrize(
     ("condition", "words"),
     [
-        ({"why_alone": "this node is cut off from the others"}, "cut off"),
+        ({"why_unable": "this node is cut off from the others"}, "cut off"),
         ({"steady_seconds": 5.0}, "membership changed 5 s ago"),
-        ({"mates_moving_count": 2}, "2 other nodes of the rack are moving jobs"),
+        ({"peers_migrating_count": 2}, "2 other nodes of the rack are moving jobs"),
     ],
     ids=["alone", "unsteady", "others move"],
 )

@@ -177,7 +177,7 @@ async def test_site_limit_set_under_a_budget_becomes_the_original(node, watts, i
         await node.start()
     assert await node.cap(300) == min(watts, 300)
     assert await node.cap(AMPLE) == watts
-    assert not node.writer.standing
+    assert not node.writer.ongoing_problems
     await node.start()
     assert await node.remove_budget() == watts
 
@@ -307,10 +307,10 @@ async def test_gpu_slightly_above_its_lowest_limit_counts_at_its_draw(
             name: DeviceLoad(draw_watts=watts, is_capped=True, age_seconds=0.0)
             for name, watts in draws.items()
         }
-        node.devices.loaded(loads, node.now)
-        await node.writer.arrange("test")
+        node.devices.record_loads(loads, node.now)
+        await node.writer.rebalance("test")
     assert (node.devices.drawn_watts(node.now) <= node.devices.cap_watts) == is_counted
-    assert (not node.writer.standing) == is_counted
+    assert (not node.writer.ongoing_problems) == is_counted
     assert ("cannot reach the lowest limit" in node.explanation()) == is_counted
 
 

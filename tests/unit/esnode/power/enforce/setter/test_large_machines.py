@@ -34,7 +34,7 @@ def poll(devices, watts, module_watts, *, gpus_per_module=1, now=0):
         )
         for index in range(4)
     )
-    devices.seen(decode_reply(encode_reply(LimitsRead(limits=limits))).limits, now)
+    devices.record_poll(decode_reply(encode_reply(LimitsRead(limits=limits))).limits, now)
 
 
 @pytest.mark.parametrize(
