@@ -88,11 +88,6 @@ class ParsedCertificate:
     """OIDs of critical extensions that are none of the above."""
     private: Mapping[str, PrivateExtension] = field(default_factory=lambda: MappingProxyType({}))
 
-    @property
-    def is_self_issued(self) -> bool:
-        """Whether subject and issuer are equal."""
-        return self.subject == self.issuer
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateTemplate:

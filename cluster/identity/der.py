@@ -9,7 +9,6 @@ from cluster.base.errors import Malformed, Misuse
 BOOLEAN = 0x01
 INTEGER = 0x02
 UTF8_TEXT = 0x0C
-SEQUENCE = 0x30
 
 _TEXT_BYTES_MAX = 255
 _NUMBER_BYTES_MAX = 8

@@ -80,10 +80,6 @@ class LogSyncTimer:
         wait_seconds = _SYNC_SECONDS * self._rng.random()
         self.due_seconds = now if self.has_lost_records else now + wait_seconds
 
-    def hasten(self, now: float) -> None:
-        """Sync at once."""
-        self.due_seconds = min(self.due_seconds, now)
-
     def take_turn(self, now: float) -> bool:
         """Return whether a sync is due and, if so, schedule the next."""
         if now < self.due_seconds:

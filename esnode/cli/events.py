@@ -18,29 +18,20 @@ from esnode.cli.shared.options import (
     control_endpoint,
     exits_on_error,
     note,
-    parsing_response,
     query_endpoint,
     with_socket,
 )
 from esnode.cli.shared.since import is_since, with_since
-from esnode.cli.shared.text import (
-    UNKNOWN,
-    echo,
-    echo_colored,
-    fitted,
-    number,
-    printable,
-    size,
-    table,
-)
+from esnode.cli.shared.text import echo, echo_colored, fitted
+from esnode.display.text import UNKNOWN, number, printable, size, table
 from esnode.readings._routes.node import GPU_EVENT, GPU_EVENTS, RESOLVE_GPU_EVENTS, VERSIONED_STATUS
 from esnode.readings.schemas._gpu_events import FlightDocument, FlightSampleRow, GpuEvent
+from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
 PATH = "/v1/events"
-RESOLVE_PATH = "/v1/control/events/resolve"
 SCHEMA = "esnode.events/"
 RECONNECT_SECONDS = 2.0
 ROWS_MAX = 60

@@ -239,15 +239,6 @@ class ConditionMonitor:
             for gpu in problem.gpus
         }
 
-    def slowed_gpus(self) -> dict[str, str]:
-        """Return the GPUs under a lasting power brake, with the reason. Running jobs stay."""
-        return {
-            gpu: problem.reason
-            for problem in self.gpu_problems()
-            if problem.condition.kind == ConditionKind.POWER_BRAKE
-            for gpu in problem.gpus
-        }
-
     def _triggers(self) -> Iterator[Condition]:
         """Yield the conditions that move jobs or drain the node."""
         snapshot = self.work.snapshot

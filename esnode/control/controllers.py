@@ -22,7 +22,6 @@ class LocalControllers:
         self.cooling = cooling
         self.throttler = throttler
         self.prober = prober
-        self.thermal_limits = cooling.limits
         executor.status_sections |= {
             "held_limits": cooling.describe,
             "abilities": prober.describe,

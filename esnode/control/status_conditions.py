@@ -7,7 +7,7 @@ reports what it would do.
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from cluster.base.structs import dataclass, replace
+from cluster.base.structs import replace
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.control._hardware_conditions import hardware_conditions
 from esnode.control.cooling._ignored_heat import heat_signs
@@ -17,7 +17,6 @@ from esnode.control.guardrails.types import Mode
 from esnode.federation.condition_flags import OBSERVE, RATE_LIMITED, condition_of_flag
 from esnode.readings._clock_causes import is_power_throttled
 from esnode.readings._ignoring.entries import SOURCE_KINDS, entry_of
-from esnode.readings.schemas._migrations import SchedulerCondition
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import ThermalLevel, worst_of
 
@@ -26,19 +25,6 @@ POWER_CAPPED = ConditionKind.POWER_CAPPED.value
 
 _WOULD_ACT = ("would", "settling", "cooldown", "budget")
 """Verdicts on a proposal that only the controller's mode, or a timer, holds back."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeCondition:
-    """A condition as 0.2.0 described it. The agent uses `cluster.rack.conditions.Condition`."""
-
-    flag: str
-    severity: str
-    text: str
-
-    def describe(self) -> SchedulerCondition:
-        """The condition as JSON."""
-        return {"flag": self.flag, "severity": self.severity, "text": self.text}
 
 
 def gpu_names(snapshot: Snapshot) -> dict[str, str]:

@@ -23,9 +23,6 @@ from esnode.runtime.expiry_file import StoredExpiryClock
 
 log = structlog.get_logger("esnode.history")
 
-CLOCK_STEP_SECONDS = 60.0
-CLOCK_TRUST_SECONDS = 3600.0
-"""Unused, like `CLOCK_STEP_SECONDS`; `StoredExpiryClock` handles clock steps."""
 STALL_SECONDS = 30.0
 
 

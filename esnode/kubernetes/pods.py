@@ -17,8 +17,6 @@ PENDING_MAX = 100
 _ROUTINE = ("Scheduled", "FailedScheduling", "Pulling", "Pulled", "Created", "Started")
 _DISRUPTIVE = ("Preempted", "Preempting", "Evicted", "TaintManagerEviction")
 """Reasons that matter even in events of type Normal."""
-GPU_RESOURCES = ("nvidia.com/", "amd.com/gpu", "gpu.intel.com/")
-"""Prefixes that 0.2.0 used. They also match network cards, so use `GPU_RESOURCE`."""
 
 
 class PodWatch:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from cluster.base.structs import dataclass
 from esnode._cluster_jobs.service import MigrationService
 from esnode.config import Config
-from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.federation.service import ClusterService
 from esnode.power.controller import PowerController
@@ -35,8 +34,6 @@ class PolicyDependencies:
     executor: ActionExecutor
     """Applies the guardrails to actions, and writes the audit log."""
     power: PowerController
-    thermal_limits: ClaimedLimits | None = None
-    """Unused: original limits are shared through `power.limits`."""
     jobs: WorkloadManager
     migration: MigrationService
     cluster: ClusterService

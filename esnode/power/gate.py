@@ -32,24 +32,17 @@ class WorkloadGate(Protocol):
         """Why the gate is closed; empty if open."""
         ...
 
-    async def wait_open(self) -> None:
-        """Wait until work may be started."""
-        ...
-
 
 class PowerGate:
     """The agent's power gate, initially closed.
 
-    The gate is open exactly when it has no reason to be closed. A fault (`set_fault`) takes
-    precedence over the ordinary reason (`update`).
+    The gate is open exactly when it has no reason to be closed.
     """
 
     def __init__(self, reason: str = "the agent is starting") -> None:
         self._reason = reason
-        self._fault = ""
         self.is_governed = False
         """Whether a budget controls the gate, which then counts as closed after a reboot."""
-        self._opened = trio.Event()
         self._changed = trio.Event()
 
     @property
@@ -60,12 +53,7 @@ class PowerGate:
     @property
     def reason(self) -> str:
         """Why the gate is closed; empty if open."""
-        return self._fault or self._reason
-
-    async def wait_open(self) -> None:
-        """Wait until work may be started."""
-        while self.reason:
-            await self._opened.wait()
+        return self._reason
 
     async def wait_change(self) -> None:
         """Wait until the gate's state or reason changes."""
@@ -82,19 +70,9 @@ class PowerGate:
         """Allow new workloads."""
         self.close("", is_governed=is_governed)
 
-    def open_ungoverned(self) -> None:
-        """Allow new workloads, also after a reboot, because no budget applies any more."""
-        self.update("", is_governed=False)
-
     def close(self, reason: str, *, is_governed: bool = False) -> None:
         """Block new workloads."""
         self.update(reason, is_governed=is_governed or self.is_governed)
-
-    def set_fault(self, fault: str) -> None:
-        """Keep the gate closed for this reason, even after `open`, until the fault is empty."""
-        before = (self.reason, self.is_governed)
-        self._fault = fault
-        self._notify(before)
 
     def _notify(self, before: tuple[str, bool]) -> None:
         """Wake the waiting tasks if the reason or `is_governed` differs from `before`."""
@@ -104,10 +82,6 @@ class PowerGate:
         changed = self._changed
         self._changed = trio.Event()
         changed.set()
-        if not self.reason:
-            opened = self._opened
-            self._opened = trio.Event()
-            opened.set()
 
 
 def gate_document(gate: PowerGate, *, boot_id: str) -> str:

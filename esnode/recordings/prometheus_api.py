@@ -102,11 +102,6 @@ class PrometheusApi:
     def __exit__(self, *_: object) -> None:
         self._client.close()
 
-    def metric_names(self, selector: str, start_ms: int, end_ms: int) -> list[str]:
-        """Return the names of the metrics that match."""
-        query = {"match[]": selector, "start": start_ms / 1000, "end": end_ms / 1000}
-        return [str(name) for name in self._list("label/__name__/values", query, str)]
-
     def label_sets(self, selector: str, start_ms: int, end_ms: int) -> list[Labels]:
         """Return the labels of the series that match."""
         query = {"match[]": selector, "start": start_ms / 1000, "end": end_ms / 1000}

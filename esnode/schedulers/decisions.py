@@ -13,7 +13,8 @@ from msgspec import Struct, field
 
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, cause_of
-from esnode.schedulers.model import Headroom, Reason, SchedulerJob
+from esnode.schedulers.model import Headroom, Reason
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 HEADROOM_LOW_RATIO = 0.02
 HEADROOM_HIGH_RATIO = 0.15
@@ -33,9 +34,6 @@ class Conditions(Struct, frozen=True, kw_only=True):
     is_cool: bool = True
     """Whether every GPU has recovered from heat."""
     gpu_count: int = 0
-    driver_mismatch: str = ""
-    power_brake: str = ""
-    """This and `driver_mismatch` are older forms of entries in `drains`."""
     drains: Mapping[Cause, str] = field(default_factory=dict)
     """The evidence of each GPU problem that drains the node."""
 
@@ -74,9 +72,9 @@ def drain_reason(conditions: Conditions, current: str) -> Reason | None:
         Cause.DRAIN: conditions.operator_drain,
         Cause.FAULT: min(conditions.failing.values(), default=""),
         Cause.HEAT: min(conditions.hot.values(), default="cooling down" if is_cooling else ""),
-        Cause.DRIVER: conditions.driver_mismatch,
+        Cause.DRIVER: conditions.drains.get(Cause.DRIVER, ""),
         Cause.GATE: conditions.closed_gate,
-        Cause.BRAKE: conditions.power_brake,
+        Cause.BRAKE: conditions.drains.get(Cause.BRAKE, ""),
         **conditions.drains,
     }
     return next((Reason(cause, detail) for cause, detail in details.items() if detail), None)

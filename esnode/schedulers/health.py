@@ -53,8 +53,6 @@ class NodeHealth:
         has_shortage_lasted = short_seconds > config.scheduler_shortage_duration
         self.conditions = Conditions(
             drains=drains,
-            driver_mismatch=drains.get(Cause.DRIVER, ""),
-            power_brake=drains.get(Cause.BRAKE, ""),
             operator_drain=operator_drain,
             closed_gate=closed_gate,
             shortage=conditions.shortage_evidence if has_shortage_lasted else "",

@@ -28,15 +28,10 @@ from esnode.schedulers.evacuation import Evacuator
 from esnode.schedulers.health import NodeHealth
 from esnode.schedulers.jobs import JobTable, gpus_by_job
 from esnode.schedulers.migrator import Migrator
-from esnode.schedulers.model import (
-    Backend,
-    Headroom,
-    SchedulerError,
-    SchedulerJob,
-    SchedulerTimeout,
-)
+from esnode.schedulers.model import Backend, Headroom, SchedulerError, SchedulerTimeout
 from esnode.schedulers.node_state import NodeStatePublisher
 from esnode.schedulers.rack import NodeReport, RackCoordinator
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 log = structlog.get_logger("esnode.scheduler")
 
@@ -183,10 +178,6 @@ class SchedulerService:
         if to and not self.deps.backend.can_choose_destination:
             raise SchedulerError("the scheduler chooses the destination; omit --to")
         return await self.deps.backend.check_migration(job, {to} if to else None)
-
-    async def check_policy_migration(self, job: SchedulerJob) -> None:
-        """Check like `check_migration`, for a policy."""
-        await self.check_migration(job, Cause.POLICY)
 
     async def run(self) -> None:
         """Run until cancelled. Jitter keeps the agents of a cluster out of step."""

@@ -19,7 +19,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.messages import Message
 from cluster.rack.ledger.state import Debited, LedgerEntry, LedgerState, Quarantined, apply_entry
-from cluster.rack.units import BudgetVersion, watts_of
+from cluster.rack.units import watts_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -195,7 +195,3 @@ class Account:
         if not self.has_slot:
             return 0
         return watts_of(self.spendable_shares, self.budget_watts)
-
-    def is_newer_budget(self, version: BudgetVersion) -> bool:
-        """Whether a budget supersedes the latest one written or queued."""
-        return version.replaces(self.pending_state.version)

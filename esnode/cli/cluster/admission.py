@@ -47,10 +47,6 @@ def with_signing_options(command: Command) -> Command:
 class OperatorSession(Session):
     """A session with keys that are loaded already, which prints its notes."""
 
-    # `endpoint` and `submit` were released as members of this class itself.
-    __slots__ = ("endpoint",)
-    submit = Session.submit
-
     def __init__(
         self, *, endpoint: "AgentEndpoint", path: Path, keys: "OperatorCredentials"
     ) -> None:

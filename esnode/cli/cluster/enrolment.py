@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from cluster.identity.tokens import InviteToken
     from esnode.client import AgentEndpoint
 
-JOIN_SCHEMA = "esnode.cluster_join/"
 REQUEST_TIMEOUT_SECONDS = 30.0
 """Joining, leaving and renewing wait for peers."""
 

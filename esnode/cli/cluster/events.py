@@ -9,21 +9,22 @@ from typing import TYPE_CHECKING, cast
 import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import is_since, parse_since
-from esnode.cli.shared.text import echo, echo_colored, table_row, terminal_width
+from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.display.cluster_text import Painter, cell_text, colored, cut, figure, plain
 from esnode.display.event_filter import EVENT_TYPES, MigrationFolder, event_type
 from esnode.display.events import what_and_why
+from esnode.display.text import table_row
 from esnode.readings._routes.cluster import CLUSTER_EVENTS, TIMELINE
 from esnode.readings.schemas.events import ClusterEvent, ClusterEventList
+from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint, ServerSentEvent
     from esnode.readings._routes.route import Query
 
 PATH = "/v1/cluster/events"
-TIMELINE_PATH = "/v1/cluster/timeline"
 TIMELINE_SECONDS = 30.0
 SCHEMA = "esnode.cluster_events/"
 RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)

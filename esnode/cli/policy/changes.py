@@ -24,7 +24,6 @@ from esnode.readings.schemas._policies import PolicyChange, PolicyPlan
 if TYPE_CHECKING:
     from esnode.cli.policy._outputs import PlanOutput
 
-PLAN_PATH = "/v1/control/policy/plan"
 
 _file_option = click.option("-f", "--file", "named_file", metavar="FILE", help="Same as FILE.")
 

@@ -7,7 +7,7 @@ others with a blank line.
 import json
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from esnode.cli.policy._outputs import BacktestRow, PlanOutput, StatusOutput
 from esnode.cli.shared.text import echo
@@ -25,7 +25,6 @@ from esnode.readings.schemas._policies import (
     StoredRevision,
 )
 
-Json = dict[str, Any]
 _Document = TypeVar("_Document")
 
 

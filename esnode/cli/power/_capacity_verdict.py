@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from cluster.rack.domain_ids import domain_id_of, domain_kind
-from esnode.cli.shared.text import UNKNOWN
+from esnode.display.text import UNKNOWN
 from esnode.power.capacity._outlook import GAIN_POINTS_MIN
 from esnode.power.capacity._work_tally import BUSIEST_RATIO
 from esnode.readings.schemas._capacity import (
@@ -201,9 +201,8 @@ def _growth(outlook: CapacityOutlook) -> Iterator[str]:
     if best_count > strict_count:
         setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
         setup += f" ({strict_count or 'none'} with a strict budget)"
-    baseline = _baseline(outlook)
-    fixed = NAMES[baseline]
-    fixed_count = added[baseline] or 0
+    fixed = NAMES["best_fixed"]
+    fixed_count = added["best_fixed"] or 0
     # Lead with whatever fits most, so that the nodes do not falsely read as a gain of esnode.
     most = max(best_count, fixed_count)
     nodes = "1 more node fits" if most == 1 else f"{most or 'No'} more nodes fit"
@@ -216,11 +215,6 @@ def _growth(outlook: CapacityOutlook) -> Iterator[str]:
             f"{nodes} at {speed} speed with {setup}; {fixed} fit {fixed_count or 'no'} more at "
             "that speed."
         )
-
-
-def _baseline(outlook: CapacityOutlook) -> Method:
-    """Return the best fixed limits that a document has. Earlier releases saved only tuned caps."""
-    return "best_fixed" if "best_fixed" in outlook.get("nodes_that_fit", ()) else "tuned_static"
 
 
 def _benefit(outlook: CapacityOutlook) -> str:
@@ -249,7 +243,7 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
     outlook = document["outlook"]
     # The first row is for the present number of nodes.
     row = outlook["rows"][0]
-    advice = outlook.get("recommendation")
+    advice = outlook["recommendation"]
     if not (row["missing_watts"] or document.get("is_part_assumed")):
         yield from _growth(outlook)
 
@@ -266,8 +260,6 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
             yield "Check that reserve, which is the non-GPU draw below; --rest changes it."
     elif document.get("is_part_assumed"):
         yield "No set-up is recommended for this rack alone: a budget above it binds first."
-    elif "recommendation" not in outlook:  # saved by an earlier release
-        return
     elif advice["method"] and not advice["command"]:
         fallback = document["fallback"]
         assert fallback is not None  # the budget itself covers the floors
@@ -387,7 +379,7 @@ def _gains(document: RackCapacity) -> Iterator[str]:
     for gain in outlook.get("gains", ()):
         method = gain["method"]
         baseline = gain["against"]
-        if baseline != (_baseline(outlook) if method == "peak" else "tuned_static"):
+        if baseline != ("best_fixed" if method == "peak" else "tuned_static"):
             continue
         points = round(gain["points"])
         subject = f"With {_counted(row['nodes'], 'node')}, {NAMES[method]}"

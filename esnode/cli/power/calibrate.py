@@ -36,8 +36,9 @@ from esnode.cli.shared.options import (
     with_yes,
 )
 from esnode.cli.shared.remote import require_local
-from esnode.cli.shared.text import echo, fitted, table
+from esnode.cli.shared.text import echo, fitted
 from esnode.display.node_meter import describe_peak_gain, describe_timing
+from esnode.display.text import table
 from esnode.readings.schemas._calibration import CalibrationPlan, CalibrationResult, CalibrationRun
 from esnode.runtime.clock import monotonic_seconds
 
@@ -47,7 +48,6 @@ if TYPE_CHECKING:
     from esnode.readings._speed_curves import Points
 
 PATH = "/v1/control/calibration"
-RUN_SCHEMA = "esnode.calibration_run/1"
 _BOUND_RATIO_MAX = 1.1
 """An upper bound includes the meter's noise, so it can be a little above a correct reserve."""
 HOLD_SECONDS_MIN = 2

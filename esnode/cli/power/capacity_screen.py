@@ -7,15 +7,17 @@ conclusions. The nodes' *floors* are their lowest caps, which must fit the budge
 """
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from esnode.cli.power import _capacity_verdict as verdict
 from esnode.cli.power._capacity_verdict import NAMES, percent
-from esnode.cli.power.text import sentence_list, whole_watts
+from esnode.cli.power.text import whole_watts
 from esnode.cli.shared.since import parse_since
-from esnode.cli.shared.text import UNKNOWN, fitted, labelled, table
+from esnode.cli.shared.text import fitted
 from esnode.display._bars import ratio_bars
+from esnode.display.text import UNKNOWN, labelled, table
 from esnode.readings.schemas._capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
+from esnode.sdk._base.text import sentence_list
 
 if TYPE_CHECKING:
     from esnode.display.html_page import Page
@@ -59,7 +61,6 @@ _HEADINGS = {
 
 def render_capacity(document: RackCapacity) -> str:
     """Render the whole capacity document, as `--wide` shows it."""
-    document = _with_outlook(document)
     head, cells = _table(document)
     answer, *advice = _answer_first(document)
     chart = _speed_chart(document, _methods(document))
@@ -67,7 +68,7 @@ def render_capacity(document: RackCapacity) -> str:
         _lines(f"CAPACITY of {_subject(document)}"),
         _lines(*_second_feed_lines(document)),  # present only if asked for
         "\n".join(filter(None, (_lines(answer), chart, _lines(*advice)))),
-        _lines(*_strict_advice(document)),
+        _lines(*document["strict_budget_advice"]),
         _lines(*verdict.what_was_read(document)),
         table(head, cells, right=range(len(head) - 1)),
         _lines(
@@ -102,7 +103,7 @@ def _render_summary(document: RackCapacity) -> str:
         _lines(*_second_feed_lines(document)),
         "\n".join(filter(None, (_lines(answer), chart, _lines(*advice)))),
         # A recommended peak is the way out already, and `--wide` has the other.
-        _lines(*([] if methods == ["best_fixed", "peak"] else _strict_advice(document))),
+        _lines(*([] if methods == ["best_fixed", "peak"] else document["strict_budget_advice"])),
         _lines(
             *_fallback_lines(document),
             *verdict.caveats(document),
@@ -122,7 +123,6 @@ def capacity_page(document: RackCapacity) -> "Page":
     """Return the capacity document as an HTML page."""
     from esnode.display import html_page as html
 
-    document = _with_outlook(document)
     notes = _demand_lines(document)
     answer, *advice = _answer_first(document)
     page = html.Page(f"Predicted capacity of {_subject(document)}", [answer], is_headline=True)
@@ -130,7 +130,7 @@ def capacity_page(document: RackCapacity) -> "Page":
         (name, round(100 * speed)) for name, speed in _present_speeds(document, _methods(document))
     ]
     page.add(_speed_heading(document), html._speed_bars(speeds))
-    page.add("What to do", html.paragraphs([*advice, *_strict_advice(document)]))
+    page.add("What to do", html.paragraphs([*advice, *document["strict_budget_advice"]]))
     # Notes that start with "! " are cautions, and go here. The others go under Assumptions.
     cautions = (f"Caution: {line[2:]}" for line in notes if line.startswith("! "))
     basis = (*verdict.what_was_read(document), *verdict.recorded_draw(document), *cautions)
@@ -212,10 +212,6 @@ def _answer_first(document: RackCapacity, *, with_steps: bool = True) -> list[st
     return [f"{verdict.unknown_demand(document)} {answer}".strip(), *advice]
 
 
-def _strict_advice(document: RackCapacity) -> list[str]:
-    return document.get("strict_budget_advice", [])  # an earlier release saved none
-
-
 def _speed_chart(document: RackCapacity, methods: list[Method]) -> str:
     labels = {NAMES[method]: verdict.speed_range(document["outlook"], method) for method in methods}
     bars = [(name, speed, labels[name]) for name, speed in _present_speeds(document, methods)]
@@ -235,11 +231,6 @@ def _speed_heading(document: RackCapacity) -> str:
     heading = f"Speed of {nodes}, relative to no caps"
     points = document.get("speed_error_points")
     return f"{heading} (±{points} points)" if points else heading
-
-
-def _with_outlook(document: RackCapacity) -> RackCapacity:
-    """A document that an earlier release saved is its own outlook."""
-    return cast("RackCapacity", {"outlook": document, **document})
 
 
 def _lines(*lines: str) -> str:
@@ -431,9 +422,7 @@ def _demand_lines(document: RackCapacity) -> list[str]:
         )
     if document["is_full_load_assumed"]:
         lines.append("! The GPUs were idle, so full load is assumed instead.")
-    if document["is_peak_usable"] is False:  # saved by an earlier release
-        lines.append("! The peak is ignored, because not every node has a power meter.")
-    elif document.get("has_meters") is False:
+    if document.get("has_meters") is False:
         lines.append("Under a peak, nodes without a node or rack meter count their whole reserve.")
 
     # A fraction below 1% is shown as 1%, because 0% would deny the estimate.

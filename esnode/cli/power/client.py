@@ -1,24 +1,18 @@
 """Options of the power commands, and wrappers of the library that exit on error."""
 
-import dataclasses
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from cluster.base.structs import dataclass
 from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.exits import exiting
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.sdk._base import context as sdk_context
-from esnode.sdk._base.session import Session
 
 if TYPE_CHECKING:
-    from cluster.rack.ledger.commands import PowerCommand
-    from cluster.rack.units import PowerDomainId
     from esnode.client import AgentEndpoint
-    from esnode.power.admin.inventory import InventoryDomain
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -56,21 +50,6 @@ def watts_or_none(name: str, text: str | None) -> int | None:
     return None if text is None else watts_option(name, text)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PowerContext(sdk_context.PowerContext):
-    """A snapshot of the cluster state."""
-
-    @exiting
-    def known_of(self, domain_id: "PowerDomainId") -> "InventoryDomain":
-        """Return the state of a power domain; exit if the agent is not a member."""
-        return self.member_domain(domain_id)
-
-    @classmethod
-    def _of(cls, context: sdk_context.PowerContext) -> Self:
-        fields = dataclasses.fields(context)
-        return cls(**{field.name: getattr(context, field.name) for field in fields})
-
-
 @exiting
 def read_power(endpoint: "AgentEndpoint") -> NodePowerStatus:
     """Fetch the agent's power document; exit if the agent is too old."""
@@ -78,16 +57,3 @@ def read_power(endpoint: "AgentEndpoint") -> NodePowerStatus:
 
 
 read_rack_power = exiting(sdk_context.read_rack_power)
-
-
-@exiting
-def sign(session: Session, context: sdk_context.PowerContext, command: "PowerCommand") -> list[str]:
-    """Sign and submit a command; exit if the log has changed since the snapshot."""
-    from esnode.sdk._base.errors import LOG_CHANGED, LogChanged
-    from esnode.sdk._base.plan import Run
-
-    if session.read_log().log.heads != context.log.log.heads:
-        raise LogChanged(LOG_CHANGED)
-    run = Run(session, 0)
-    run.append_power("record", command, context)
-    return run.records

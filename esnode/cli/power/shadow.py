@@ -21,8 +21,3 @@ def _with_prediction(
     except AgentRefused:  # not in a cluster
         return domain
     return predict_present(endpoint, relay_endpoint(ctx), cluster, domain)
-
-
-def add_predicted_caps(ctx: click.Context, endpoint: AgentEndpoint, domain: DomainStatus) -> None:
-    """Add the prediction to the caller's own entry. Kept for callers; esnode uses a copy."""
-    domain.update(_with_prediction(ctx, endpoint, domain))

@@ -13,10 +13,9 @@ from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.cli.power._preview_advice import compute_bound_note, peak_advice, site_limit_warnings
-from esnode.cli.power.text import sentence_list
-from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
 from esnode.display._bars import ratio_bars
+from esnode.display.text import UNKNOWN, table
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin._floors import needed_floors
 from esnode.power.admin.budgets import BudgetPlan
@@ -32,6 +31,7 @@ from esnode.power.capacity.rack import (
     node_slots,
 )
 from esnode.power.site.changes import occupied_layout
+from esnode.sdk._base.text import sentence_list
 from esnode.sdk._forecast.demand import NodeReading, known_demands, power_documents, read_demand
 from esnode.sdk._forecast.restrictions import node_warnings
 from esnode.sdk._forecast.slowdown import (
@@ -118,19 +118,6 @@ def _newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[st
     """Describe the conditions that a joining node would not meet. The plan checks its floor."""
     documents = power_documents(read_demand(socket, socket, [machine]))
     return preview_lines(planned_conditions({}, documents))
-
-
-def limit_slowdown(
-    socket: AgentEndpoint,
-    machines: Sequence[InventoryNode],
-    config: DomainConfig,
-    watts: int,
-    *,
-    is_mean: bool = False,
-) -> list[str]:
-    """Return the watts per GPU and the slowdown of the present load under a temporary limit."""
-    cells, _ = _limit_effect(socket, machines, config, watts, is_mean=is_mean)
-    return cells
 
 
 def _limit_effect(

@@ -3,14 +3,12 @@
 from collections.abc import Iterable
 
 from cluster.base.structs import replace
-from esnode.control.claimed_limits import ClaimedLimit, ClaimedLimits
+from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.cooling.policy import SavedGpuThermalState
 from esnode.power.controller import PowerController
 from esnode.power.plan.arbiter import ClaimSource
 
 REASON = "GPU is overheating"
-
-ThermalLimit = ClaimedLimit
 
 
 class ThermalLimits(ClaimedLimits):

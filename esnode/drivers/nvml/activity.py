@@ -78,11 +78,6 @@ def violation_fields(driver_version: str | None) -> dict[str, FieldId]:
     return _POLICY_FIELDS | reasons
 
 
-def read_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
-    """Read engine utilization ratios."""
-    return _read_core_utilization(identity, fields) | _read_video_utilization(identity, fields)
-
-
 def _read_core_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     rates = fields.take("utilization_ratio", pynvml.nvmlDeviceGetUtilizationRates, fields.handle)
     if rates is None:

@@ -17,10 +17,11 @@ from cluster.rack.migration.messages import printable
 from cluster.rack.migration.ownership import digest_of
 from esnode.migration._transfer.job_wire import decode_job
 from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.readings._job_states import Phase
 from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads._placement.machine import resource_request_of
@@ -36,7 +37,6 @@ CACHE_ENTRIES_MAX = 64
 _UNKNOWN_USER_SECONDS = 3600.0
 """How long after its last refusal a user without a matching account is reported."""
 TAKES_NONE = "none"
-TAKES_USERS = "users"
 TAKES_ALL = "all"
 
 

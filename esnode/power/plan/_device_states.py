@@ -40,7 +40,7 @@ from esnode.power.measure.settling import was_lowered_unconfirmed
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 from esnode.power.plan._lost_gpus import LostGpus
-from esnode.power.plan._policy import CapPolicy, policy_field
+from esnode.power.plan._policy import CapPolicy
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.plan.external_writers import ExternalWriters, Finding
 from esnode.power.plan.rejected_raises import PROBE_WATTS, RejectedRaises
@@ -124,10 +124,6 @@ class DeviceStates:
         """The last requested node cap, at the inlet."""
         self.lowered_seconds: float | None = None
         """When a device last accepted a lower limit, or was first seen with one."""
-
-    is_frozen = policy_field("is_frozen")
-    slot_floor_watts = policy_field("slot_floor_watts")
-    weights = policy_field("weights")
 
     def set_policy(self, policy: CapPolicy) -> None:
         """Plan under this policy from now on."""

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import field
 
 from cluster.base.ids import NodeId
-from cluster.base.structs import dataclass, replace
+from cluster.base.structs import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,11 +30,3 @@ class CapPolicy:
     """The node is about to stop trading, and keeps at most an equal share."""
     is_vacant: bool = False
     """No more work is expected, so the node asks for its floor only."""
-
-
-def policy_field(name: str) -> property:
-    """Return a released attribute that is now a field of its owner's `policy`."""
-    return property(
-        lambda owner: getattr(owner.policy, name),
-        lambda owner, value: owner.set_policy(replace(owner.policy, **{name: value})),
-    )

@@ -66,8 +66,6 @@ class PowerDevices(DeviceViews):
         """`split` depends only on its immutable arguments, which repeat under a steady load."""
         self.is_raise_waiting = False
         """A raise is waiting for another device to settle."""
-        self.probe: tuple[str, float] | None = None
-        """Unused; kept for compatibility."""
 
     def plan(self, now: float, *, can_raise: bool = True) -> tuple[Limit, ...]:
         """Return the limits that can safely be written now to approach the cap."""

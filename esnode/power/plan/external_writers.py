@@ -22,8 +22,6 @@ CORRECTIONS_MAX = 3
 """How often a higher limit is reverted before the device counts as contested."""
 QUIET_SECONDS = 600.0
 """How long it takes for the count of reversions, and an unseen out-of-band ceiling, to expire."""
-CONTESTED_RETRY_SECONDS = 60.0
-"""Unused; kept for compatibility."""
 SETTLE_SECONDS = 2.0
 """Default of `power_settle`."""
 

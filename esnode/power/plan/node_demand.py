@@ -96,14 +96,12 @@ class NodeDemandEstimator:
         devices: PowerDevices,
         floor_watts: int,
         *,
-        is_short: bool = False,
         now: float,
         fair_watts: float | None = None,
     ) -> PowerDemand:
         """Return the demand to report to the rack, in watts above the slot's floor.
 
-        `fair_watts` is what a fully busy node would get; None if power is not scarce. `is_short` is
-        ignored, and stays for callers of earlier releases.
+        `fair_watts` is what a fully busy node would get; None if power is not scarce.
 
         The gain compares the watts that this node can use at the fair level with those that it
         would use there if all its devices were busy. A node with two of eight GPUs busy thus has a

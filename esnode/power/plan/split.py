@@ -10,7 +10,6 @@ Changes below `DEADBAND_RATIO` of the range are skipped unless the cap needs the
 
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.supply import Chassis, round_up
@@ -40,8 +39,6 @@ class NodePart:
     """None if unknown."""
     weight: int = 1
     """Relative share under contention."""
-    curve: Any = None
-    """Unused; kept for compatibility."""
     requested_watts: int | None = None
     """A lower limit that the device has accepted but does not enforce yet."""
     scale_watts: float | None = None

@@ -22,13 +22,13 @@ class MethodSpeeds(TypedDict):
 
 
 def speed_of(speeds: MethodSpeeds, method: Method) -> float | None:
-    """Return one method's speed. A document of an earlier release has fewer methods."""
+    """Return one method's speed."""
     return {
-        "static": speeds.get("static_speed_ratio"),
-        "strict": speeds.get("strict_speed_ratio"),
-        "tuned_static": speeds.get("tuned_static_speed_ratio"),
-        "best_fixed": speeds.get("best_fixed_speed_ratio"),
-        "peak": speeds.get("peak_speed_ratio"),
+        "static": speeds["static_speed_ratio"],
+        "strict": speeds["strict_speed_ratio"],
+        "tuned_static": speeds["tuned_static_speed_ratio"],
+        "best_fixed": speeds["best_fixed_speed_ratio"],
+        "peak": speeds["peak_speed_ratio"],
     }[method]
 
 

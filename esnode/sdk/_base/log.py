@@ -59,7 +59,6 @@ if TYPE_CHECKING:
     from cluster.identity.credentials import OperatorCredentials
     from cluster.identity.enrolment import AuthorityKeys, OperatorKeys
 
-LOG_PATH = "/v1/cluster/operator-log"
 POST_PATH = "/v1/control/cluster/records"
 
 

@@ -24,7 +24,6 @@ from esnode.sdk._base.nodes import find_node, node_id_of
 from esnode.sdk._base.plan import RecordPlan, Run
 from esnode.sdk._base.session import Session
 
-STAYING_SCHEMA = "esnode.jobs_that_stay/"
 COUNTED = (
     ("running", "running"),
     ("queued", "queued"),

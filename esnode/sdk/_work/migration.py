@@ -31,7 +31,6 @@ from esnode.sdk._base.session import Session
 from esnode.sdk._work.job_search import LocatedJob, locate_for_change
 from esnode.sdk._work.jobs import explain_if_migrated
 
-MOVES_PATH = "/v1/migrations"
 MOVES_SCHEMA = "esnode.migrations/"
 OPTIONS_SCHEMA = "esnode.migration_options/"
 PLACE_SECONDS = 60.0

@@ -36,7 +36,6 @@ MODEL_BUSY_WATTS_PER_CPU = 5.0
 """Model, where RAPL cannot be read: a server processor of 64 threads idles near 100 W and draws
 near 320 W, so 1.5 W and 5 W a thread."""
 
-WHOLE_MACHINE_CHIPS = ACPI_METER_CHIPS
 
 _PART_WATTS_MAX = 20_000.0
 _UNREAD_PACKAGE = re.compile(r"rapl:[a-z]+-rapl:[0-9a-f]+")

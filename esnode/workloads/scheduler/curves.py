@@ -91,7 +91,7 @@ CURVES: dict[str, PowerCurve] = {
 
 
 def default_curve(load: str, draw_ratio: float | None = None) -> PowerCurve:
-    """Return a workload type's fitted curve. Kept for callers; esnode itself uses `job_curve`."""
+    """Return a workload type's fitted curve. It knows no GPU model, unlike `job_curve`."""
     if load != "mixed" or draw_ratio is None:
         return CURVES[load]
     draw_ratio = min(1.0, draw_ratio)

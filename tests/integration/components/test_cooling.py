@@ -35,7 +35,7 @@ async def test_fan_failure_lowers_power_then_evicts_the_job_then_recovers(bench,
         await bench.run_until(lambda: job in bench.jobs.running() and bench.on(job) != hot)
         bench.cool(hot, 1.0)
         await bench.run_until(lambda: watts_of(bench, hot)[-1] == 700)
-        await bench.run_until(lambda: not bench.life_now.thermal_monitor.excluded_gpus())
+        await bench.run_until(lambda: not bench.life_now.heat.excluded_gpus())
         await bench.run(60)
 
     falls = watts_of(bench, hot)
@@ -65,7 +65,7 @@ async def test_thermal_limit_survives_an_agent_kill_and_is_later_restored(bench,
     bench.settling_seconds = 60.0
     async with bench.life() as life:
         await bench.run(30)
-        assert bench.gpus[hot] in life.thermal_monitor.excluded_gpus()
+        assert bench.gpus[hot] in life.heat.excluded_gpus()
         assert bench.requested_watts(hot) == held
         bench.cool(hot, 1.0)
 
@@ -94,7 +94,7 @@ async def test_limit_lowered_while_agent_was_down_is_never_raised(bench, mock_cl
         life.power.deps.gate.open()
         await bench.run(60)
         bench.cool(hot, 1.0)
-        await bench.run_until(lambda: not life.thermal_monitor.excluded_gpus())
+        await bench.run_until(lambda: not life.heat.excluded_gpus())
         await bench.run_until(lambda: not life.cooling.limits.claims)
 
     after = [watts for at, gpu, watts in bench.limits if gpu == hot and at > began]
@@ -243,7 +243,7 @@ async def test_torn_thermal_state_is_reported_once_and_set_aside(bench, mock_clo
         bench.blind = {1}
         await bench.run(5)
 
-        assert life.thermal_monitor.excluded_gpus() == {}
+        assert life.heat.excluded_gpus() == {}
         job = await bench.submit()
         assert bench.on(job) == 0
 
@@ -289,6 +289,6 @@ async def test_lost_gpu_is_excluded_without_a_thermal_action(bench):
         bench.blind.add(0)
         await bench.run(bench.settings.stale_seconds + 3)
 
-        assert list(life.thermal_monitor.excluded_gpus()) == [bench.gpus[0]]
+        assert list(life.heat.excluded_gpus()) == [bench.gpus[0]]
         assert not life.executor.guardrails.standing(life.executor.now, age_seconds=60)
         assert bench.rules_done() == []

@@ -325,7 +325,7 @@ async def test_freeze_reaches_the_planner_and_allows_the_smallest_raise(rack):
 
         rack.sign(encode_freeze_command(FreezeCommand(rack=None, reason="a test")))
 
-        await until(lambda: power.hardware.devices.is_frozen)
+        await until(lambda: power.hardware.devices.policy.is_frozen)
         await until(lambda: power.governor.actuator.raise_watts_min == 1)
 
 

@@ -222,8 +222,8 @@ def cluster_nodes(count: int, **states: str) -> list[dict[str, Any]]:
         name = f"gpu-{number:02}"
         state = states.get(name.replace("-", "_"), "alive")
         received = 0.5 if state == "alive" else 300.0
-        one = node(name, id=node_id(number).hex(), state=state, last_last_contact_seconds=received,
-                   is_queried=number == 1, draw=2000.0)  # fmt: skip
+        one = node(name, id=node_id(number).hex(), state=state, last_heard_seconds=received,
+                   is_asked=number == 1, draw=2000.0)  # fmt: skip
         one["gpus"] = one["gpus"] | {"draw_watts": quantity(1200.0)}
         nodes.append(one)
     return nodes

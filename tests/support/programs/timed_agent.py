@@ -82,9 +82,13 @@ async def exercise(node):
 
     await trio.Path("state/control").mkdir(exist_ok=True)
     await trio.Path("state/control/PAUSED.thermal").touch()
-    SECONDS["pause_file"] = await seconds_until(lambda: node.executor.guardrails.pause_of("thermal"))
+    SECONDS["pause_file"] = await seconds_until(
+        lambda: node.executor.guardrails.pause_of("thermal")
+    )
     os.kill(os.getpid(), signal.SIGUSR2)
-    SECONDS["pause_signal"] = await seconds_until(lambda: node.executor.guardrails.pause_of("policy"))
+    SECONDS["pause_signal"] = await seconds_until(
+        lambda: node.executor.guardrails.pause_of("policy")
+    )
     await trio.sleep(1)
 
     _clients = [await request(node, path) for path in ("/events", "/metrics")]

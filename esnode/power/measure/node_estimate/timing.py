@@ -126,10 +126,6 @@ class MeterTiming:
         """Return when a counted value may have appeared. A repeat can be the same reading."""
         return min(at_seconds, max(self.changed_seconds, at_seconds - _USUAL_PERIOD_SECONDS))
 
-    def forget_scores(self) -> None:
-        """Make all candidates equally likely, before the readings are matched again."""
-        self._scores = [0.0] * len(_CANDIDATES)
-
     def rescore(
         self, history: DrawHistory, readings: Sequence[tuple[float, float]]
     ) -> list[MatchedDraw]:

@@ -19,25 +19,6 @@ def test_gate_starts_closed() -> None:
     assert gate.reason == "the agent is starting"
 
 
-async def test_waiters_resume_when_the_gate_opens() -> None:
-    gate = PowerGate()
-    passed: list[str] = []
-
-    async def pass_through() -> None:
-        await gate.wait_open()
-        passed.append("through")
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(pass_through)
-        await trio.testing.wait_all_tasks_blocked()
-        gate.close("another reason")
-        await trio.testing.wait_all_tasks_blocked()
-        assert passed == []
-        gate.open()
-
-    assert passed == ["through"]
-
-
 async def test_gate_notifies_only_on_change() -> None:
     gate = PowerGate("shut")
     changes: list[str] = []
@@ -113,28 +94,13 @@ def test_unreadable_gate_file_counts_as_closed(tmp_path: Path, content: str) -> 
     assert why_gate_closed(file, boot_id="boot-1") == f"{file} cannot be read"
 
 
-async def test_fault_keeps_the_gate_closed_and_its_end_wakes_the_waiters() -> None:
-    gate = PowerGate()
-    gate.set_fault("the disk is full")
-    gate.open()
-    assert gate.reason == "the disk is full"
-
-    with trio.fail_after(5):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(gate.wait_open)
-            await trio.testing.wait_all_tasks_blocked()
-            gate.set_fault("")
-
-    assert gate.is_open
-
-
 def test_gate_stays_governed_until_the_budget_is_removed() -> None:
     gate = PowerGate()
     gate.open(is_governed=True)
 
     gate.close("the cap is not set")
     assert gate.is_governed
-    gate.open_ungoverned()
+    gate.update("", is_governed=False)
 
     assert gate.is_open
     assert not gate.is_governed
@@ -142,16 +108,3 @@ def test_gate_stays_governed_until_the_budget_is_removed() -> None:
 
 def test_gate_file_says_that_its_agent_records_original_limits() -> None:
     assert json.loads(gate_document(PowerGate(), boot_id="b"))["has_originals"] is True
-
-
-async def test_gate_that_closes_again_blocks_new_waiters_without_spinning() -> None:
-    gate = PowerGate()
-    gate.open()
-    gate.close("the cap is not set")
-
-    with trio.fail_after(5):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(gate.wait_open)
-            await trio.testing.wait_all_tasks_blocked()
-            assert nursery.child_tasks
-            gate.open()

@@ -11,13 +11,8 @@ from typing import Any
 
 import pytest
 
-from cluster.identity.credentials import load_operator
-from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
+from cluster.rack.ledger.commands import JoinCommand, RetireCommand
 from cluster.rack.units import FIRST_EPOCH
-from esnode.cli.cluster.admission import OperatorSession
-from esnode.cli.power.client import sign
-from esnode.client import socket_endpoint
-from esnode.sdk._base.context import fetch_context
 from tests.support.builders.cluster_documents import node, rack, status_document
 from tests.support.builders.power_documents import (
     RACK,
@@ -31,7 +26,6 @@ from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     UNDER_BUDGET,
     change_nodes,
-    domain_config_of,
     found,
     last_command,
     operators_machine,
@@ -191,26 +185,6 @@ def test_agent_error_gives_one_line(
 def test_power_commands_exit_3_without_an_agent(machine: Machine) -> None:
     assert machine.power("status").exit_code == 3
     assert machine.power("budget", "set", "r01", "9kW", "--yes").exit_code == 3
-
-
-def test_command_is_not_signed_if_the_log_changed_after_preview(
-    machine: Machine, agent: FakeAgent, capsys: pytest.CaptureFixture[str]
-) -> None:
-    found(machine, agent)
-    speaks = OperatorSession(
-        endpoint=socket_endpoint(agent.socket_path),
-        path=machine.keys,
-        keys=load_operator(machine.keys),
-    )
-    looked = fetch_context(speaks)
-    machine.run("revoke", "gpu-04", "--yes")
-
-    with pytest.raises(SystemExit) as ended:
-        sign(speaks, looked, BudgetSet(domain_id=RACK, budget_watts=9000))
-
-    assert ended.value.code == 1
-    assert "the operator log changed since the preview" in capsys.readouterr().err
-    assert domain_config_of(agent).budget_watts == 20_000
 
 
 # -- status, explain, gate ------------------------------------------------------------------------

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from esnode.cli.power.client import PowerContext as LookAround
 from esnode.cli.power.gate import evaluate_gate
 from esnode.cli.power.screen import render
 from esnode.cli.power.wizard import prompt_rack_spec
@@ -17,6 +16,7 @@ from esnode.power._mode import NOT_SET
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.explanation import explain
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec
+from esnode.sdk._base.context import PowerContext
 from tests.support.builders.power_documents import (
     domain_document,
     founded,
@@ -383,8 +383,8 @@ def test_gate_is_closed_for_a_node_without_a_slot() -> None:
 # -- wizard ---------------------------------------------------------------------------------------
 
 
-def look_around(*numbers: int) -> LookAround:
-    return LookAround(
+def look_around(*numbers: int) -> PowerContext:
+    return PowerContext(
         log=None,  # type: ignore[arg-type]  # the questions do not look at the log
         domain_configs={},
         machines=tuple(machine(number) for number in numbers),

@@ -61,18 +61,18 @@ def run(watch, seconds, margin):
 def test_an_evacuated_gpu_stays_excluded_after_it_cools_and_across_a_restart():
     watch = migration_only()
     run(watch, 5, margin=-2.0)
-    assert list(watch.refusals()) == ["GPU-0"]
+    assert list(watch.excluded_gpus()) == ["GPU-0"]
 
     watch.exclude(["GPU-0", "GPU-1"])
     run(watch, 400, margin=40.0)
-    assert list(watch.refusals()) == ["GPU-0"]
+    assert list(watch.excluded_gpus()) == ["GPU-0"]
 
     restarted = migration_only()
     restarted.begin(watch.keep())
     run(restarted, 490, margin=40.0)
-    assert "GPU-0" in restarted.refusals()
+    assert "GPU-0" in restarted.excluded_gpus()
     run(restarted, 20, margin=40.0)
-    assert "GPU-0" not in restarted.refusals()
+    assert "GPU-0" not in restarted.excluded_gpus()
 
 
 @pytest.mark.parametrize(

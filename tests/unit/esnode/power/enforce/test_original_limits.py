@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from cluster.base.structs import replace
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.rapl import RaplLimits
 from esnode.power.admin.explanation import explain
@@ -82,7 +83,7 @@ class CappedNode:
     async def remove_budget(self):
         self.power.governor = None
         assert await self.power.limits.restore_defaults("test")
-        self.gate.open_ungoverned()
+        self.gate.update("", is_governed=False)
         return self.gpu.requested_watts
 
     async def end_job(self):
@@ -297,7 +298,7 @@ async def test_gpu_slightly_above_its_lowest_limit_counts_at_its_draw(
     other = MemoryDevice()
     node.make_backend = lambda: MemoryDevices({"gpu": node.gpu, "other": other})
     await node.start()
-    node.devices.weights = {"other": 10}
+    node.devices.set_policy(replace(node.devices.policy, weights={"other": 10}))
     await node.cap(700)
     assert node.gpu.requested_watts == 200
     for _ in range(200):

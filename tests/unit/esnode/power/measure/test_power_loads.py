@@ -61,7 +61,7 @@ def test_demand_is_relative_to_floor_and_within_hardware_range() -> None:
     busy = snapshot(650, 750, reasons=("sw_power_cap",))
 
     estimator.record_snapshot(busy, devices, is_settled=False, now=1.0)
-    wants = estimator.demand(devices, 300, is_short=False, now=1.0)
+    wants = estimator.demand(devices, 300, now=1.0)
 
     assert (wants.maximum_watts, wants.minimum_watts, wants.priority) == (500, 0, 2)
     assert wants.demand_watts == 500
@@ -78,7 +78,7 @@ def test_watts_reserved_for_jobs_count_as_demand_while_idle() -> None:
     for promised in (0, 150):
         estimator = NodeDemandEstimator(promised_watts=lambda promised=promised: promised)
         estimator.record_snapshot(idle, devices, is_settled=False, now=1.0)
-        wants.append(estimator.demand(devices, 300, is_short=False, now=1.0))
+        wants.append(estimator.demand(devices, 300, now=1.0))
 
     assert [one.minimum_watts for one in wants] == [0, 150]
     assert wants[0].demand_watts < 150
@@ -144,7 +144,7 @@ def test_a_cap_that_meets_the_demand_does_not_throttle(limit, draw):
     estimator = NodeDemandEstimator()
     estimator.record_snapshot(busy, devices, is_settled=False, now=1.0)
 
-    cap = 600 + estimator.demand(devices, 600, is_short=True, now=1.0).demand_watts
+    cap = 600 + estimator.demand(devices, 600, now=1.0).demand_watts
 
     assert cap - devices.chassis.rest_watts == 700
 

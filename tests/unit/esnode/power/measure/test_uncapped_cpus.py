@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.base.structs import replace
 from esnode.drivers.limits.rapl import RaplLimits
 from esnode.power._unmet.node import NodeEvidence, check_node, first_fault
 from esnode.power._unmet.rack import RackFacts, RackNodeFacts, unmet_conditions
@@ -88,20 +89,20 @@ def test_older_slot_keeps_its_reserve_and_fails_until_its_floor_is_raised(gpu_wa
     devices = node(gpu_watts=gpu_watts, socket_count=2)
     needed_watts = devices.lowest_watts
 
-    devices.slot_floor_watts = earlier.lowest_watts
+    devices.set_policy(replace(devices.policy, slot_floor_watts=earlier.lowest_watts))
 
     assert (devices.chassis, devices.lowest_watts) == (earlier.chassis, earlier.lowest_watts)
     (condition,) = conditions(devices)
     assert (condition.kind, condition.is_fault) == ("cpus_uncapped", True)
     assert f"needs a floor of {needed_watts:,} W" in condition.text
 
-    devices.slot_floor_watts = needed_watts
+    devices.set_policy(replace(devices.policy, slot_floor_watts=needed_watts))
 
     assert (devices.lowest_watts, conditions(devices)) == (needed_watts, [])
 
 
 def test_slot_without_room_for_the_fans_of_large_gpus_is_a_fault():
     devices = node(gpu_watts=1000)
-    devices.slot_floor_watts = node().lowest_watts
+    devices.set_policy(replace(devices.policy, slot_floor_watts=node().lowest_watts))
 
     assert [(one.kind, one.is_fault) for one in conditions(devices)] == [("floor_outdated", True)]

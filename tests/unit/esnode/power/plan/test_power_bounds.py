@@ -236,7 +236,7 @@ def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> No
                 bench.order(**{one.device: one.watts for one in plan}).outcomes, now
             )
         estimator.record_snapshot(held_back, devices, is_settled=True, now=now)
-        wanted.append(estimator.demand(devices, 300, is_short=False, now=now).maximum_watts)
+        wanted.append(estimator.demand(devices, 300, now=now).maximum_watts)
 
     assert bench.devices.devices["gpu"].enforced_watts == 300
     assert wanted[0] == 500

@@ -6,6 +6,7 @@ more watts are set aside by default for fans and CPUs.
 
 import pytest
 
+from cluster.base.structs import replace
 from esnode.power.enforce.setter import LimitsRead
 from esnode.power.enforce.setter.messages import decode_reply, encode_reply
 from esnode.power.plan.device_limits import PowerDevices
@@ -81,7 +82,7 @@ def test_default_reserve_covers_a_dgx_b200_and_is_unchanged_at_700_watts():
 def test_floor_of_an_earlier_release_keeps_the_earlier_reserve():
     devices = node(8, 1000)
     scaled_floor, earlier_floor = devices.lowest_watts, node(8, 700).lowest_watts
-    devices.slot_floor_watts = earlier_floor
+    devices.set_policy(replace(devices.policy, slot_floor_watts=earlier_floor))
     assert (devices.lowest_watts, devices.needed_floor_watts) == (earlier_floor, scaled_floor)
-    devices.slot_floor_watts = scaled_floor
+    devices.set_policy(replace(devices.policy, slot_floor_watts=scaled_floor))
     assert (devices.lowest_watts, devices.needed_floor_watts) == (scaled_floor, None)

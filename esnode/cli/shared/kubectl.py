@@ -1,1 +1,0 @@
-"""The released entry point for `kubernetes://`; see `esnode.connection.kubectl`."""
