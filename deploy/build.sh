@@ -140,7 +140,9 @@ build_linux() {  # ARCH MACHINE CONDA_PLATFORM
     add_unix_commands
     mv "$site"/share/esnode/{systemd,slurm,snakemake} "$bundle/"
     chmod 755 "$bundle/slurm/prolog.sh" "$bundle"/snakemake/esnode-*
-    install "$packaging/service.sh" "$bundle/"
+    install "$packaging"/{service,guard-wrappers}.sh "$bundle/"
+    # A package's files do not exist yet when this script runs, so it must be complete in itself.
+    cat "$packaging"/{guard-wrappers,stop-agent,take-over}.sh > "$work/before-unpack.sh"
     finish_bundle
     mkdir -p "$root"/{etc/esnode,usr/bin,usr/lib/systemd/system,usr/share/doc/esnode}
     for command in "$bundle"/bin/*; do install "$packaging/command.sh" "$root/usr/bin/${command##*/}"; done
@@ -162,7 +164,7 @@ pack_deb() {
     size_kib=$(find "$root" -type f -printf '%s\n' | awk '{ total += int($1 / 1024) + 1 } END { print total }')
     mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
     cp -r "$work/source/deploy/packaging/debian" "$root/DEBIAN"
-    install "$packaging/take-over.sh" "$root/DEBIAN/preinst"
+    install "$work/before-unpack.sh" "$root/DEBIAN/preinst"
     sed -i "s/@VERSION@/$version/; s/@ARCH@/$arch/; s/@SIZE@/$size_kib/" "$root/DEBIAN/control"
     fix_times "$root"
     dpkg-deb --root-owner-group -Zgzip "-z$level" --build "$root" "$work/out/esnode_${version}_$arch.deb" > /dev/null
@@ -175,8 +177,8 @@ pack_rpm() {
     rpmbuild --quiet -bb --target "$machine-linux" --define "_topdir $work/rpm" \
         --define "_binary_payload w$level.gzdio" --define "_buildhost localhost" \
         --define "use_source_date_epoch_as_buildtime 1" --define "clamp_mtime_to_source_date_epoch 1" \
-        --define "esnode_version $version" --define "esnode_root $root" --define "esnode_packaging $packaging" \
-        "$packaging/esnode.spec"
+        --define "esnode_version $version" --define "esnode_root $root" \
+        --define "esnode_before_unpack $work/before-unpack.sh" "$packaging/esnode.spec"
     mv "$work/rpm/RPMS/$machine"/*.rpm "$work/out/"
 }
 

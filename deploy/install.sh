@@ -13,7 +13,8 @@ Usage: install.sh [OPTIONS] [SOURCE]
 
 SOURCE is an esnode tar.gz, or a directory of them, as a path or URL. The archive is verified
 against the SHA256SUMS beside it. The install.sh of a release needs no SOURCE.
-An upgrade restarts the agent; jobs and power caps stay. A damaged installation is repaired.
+An upgrade stops the agent and starts it again; jobs and power caps stay.
+A damaged installation is repaired.
 
   --version VERSION  Version to install; required if SOURCE offers several
   --sha256 HASH      Expected checksum of the archive, instead of SHA256SUMS
@@ -91,6 +92,22 @@ check_version() {
     [ "${version:-$found}" = "$found" ] || die "$name contains version $found, not $version"
 }
 
+# An agent cannot start jobs once its files have been replaced. Jobs keep running, and power caps stay.
+stop_agent() {
+    if [ -n "$root" ] || ! $with_service || [ ! -d /run/systemd/system ]; then return; fi
+    systemctl --quiet is-active esnode.service || return 0
+    [ "$(systemctl is-enabled esnode.service)" != masked ] || return 0
+    is_agent_stopped=true
+    run systemctl stop esnode.service
+}
+
+start_agent() {
+    $is_agent_stopped || return 0
+    is_agent_stopped=false
+    run systemctl start esnode.service ||
+        echo "warning: the agent exited at its start; see: journalctl -u esnode -n 20" >&2
+}
+
 # The installed version is replaced only after the new one has been unpacked and has run.
 replace_bundle() {
     run rm -rf "$bundle.new" "$bundle.old"
@@ -98,6 +115,8 @@ replace_bundle() {
     run tar -xzf "$work/archive" -C "$bundle.new" --strip-components 1 --no-same-owner
     $dry_run || check_version "$bundle.new"
     run touch "$bundle.new/$MARKER"
+    if [ -z "$root" ] && [ -e "$bundle.new/guard-wrappers.sh" ]; then run "$bundle.new/guard-wrappers.sh"; fi
+    stop_agent
     if [ -d "$bundle" ]; then run mv "$bundle" "$bundle.old"; fi
     run mv "$bundle.new" "$bundle"
     run rm -rf "$bundle.old"
@@ -153,6 +172,7 @@ install_esnode() {
         run mkdir -p "$units"
         run cp "$bundle"/systemd/*.service "$bundle"/systemd/*.socket "$units/"
         service $action
+        start_agent
     fi
     # Written last, so that an interrupted installation is repeated.
     $dry_run || echo "$sha256 service=$with_service" > "$bundle/$MARKER"
@@ -191,7 +211,7 @@ LINKS='bin/esnode bin/esnode-core share/man/man1/esnode.1.gz share/bash-completi
     share/zsh/site-functions/_esnode share/fish/vendor_completions.d/esnode.fish'
 MARKER=.installed-archive
 COMMAND_MARK='# Written by the install.sh of esnode.'
-source='' version='' sha256='' root='' with_service=true dry_run=false uninstall=false
+source='' version='' sha256='' root='' with_service=true dry_run=false uninstall=false is_agent_stopped=false
 while [ $# -gt 0 ]; do
     option=$1
     shift
@@ -230,6 +250,6 @@ if [ -e "$root/usr/lib/systemd/system/esnode.service" ] && { [ -L "$root/usr/bin
     die "a package of esnode is installed too; reinstall or remove it with apt or dnf"
 fi
 work=$(mktemp -d)
-trap 'rm -rf "$work"; $dry_run || rm -rf "$bundle.new"' EXIT
+trap 'rm -rf "$work"; $dry_run || rm -rf "$bundle.new"; start_agent' EXIT
 trap 'exit 130' HUP INT TERM
 if $uninstall; then uninstall_esnode; else install_esnode; fi

@@ -22,7 +22,7 @@ Includes its own Python.
 %install
 cp -al %{esnode_root}/. %{buildroot}
 
-%pre -f %{esnode_packaging}/take-over.sh
+%pre -f %{esnode_before_unpack}
 
 %post
 if [ "$1" = 1 ]; then /usr/lib/esnode/service.sh install; fi

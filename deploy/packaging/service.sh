@@ -97,6 +97,11 @@ if_running() { if [ -d /run/systemd/system ]; then systemctl "$@"; fi; }
 is_masked() { [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = masked ]; }
 may_start() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d esnode start; }
 
+# A package stops a running agent before it replaces the files, and leaves this marker.
+stopped_marker=/run/esnode-stopped-for-upgrade
+was_stopped=false
+if [ -e $stopped_marker ]; then was_stopped=true; fi
+
 enable_agent() {
     # The alias cannot replace a unit file of the predecessor, and must not fail the installation.
     systemctl --quiet enable esnode.service || {
@@ -173,6 +178,7 @@ check_allow_jobs() {
 }
 
 prepare() {
+    rm -f $stopped_marker
     if is_wheel; then copy_units; fi
     relink_units
     systemd-sysusers "$here/systemd/esnode.sysusers"
@@ -189,7 +195,7 @@ case $action in
         resume_drop_ins
         if is_masked; then exit 0; fi
         enable_agent
-        if ! may_start; then
+        if ! $was_stopped && ! may_start; then
             echo "note: policy-rc.d forbids starting the agent. Start it with: systemctl start esnode" >&2
             exit 0
         fi
@@ -213,7 +219,9 @@ case $action in
         prepare
         # Creates the links that the earlier release did not have, such as that of Slurm's gate.
         if [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = enabled ]; then enable_agent; fi
-        is_masked || if_running try-restart esnode.service || warn_of_failed_start ;;
+        restart=try-restart
+        if $was_stopped; then restart=restart; fi
+        is_masked || if_running $restart esnode.service || warn_of_failed_start ;;
     remove)
         rm -f $logind_settings
         # Disable the gate first: stopping it would also stop the services that require it.

@@ -1,6 +1,5 @@
 #!/bin/sh
 # Runs before a package is unpacked: removes what install.sh installed, which would override the package.
-# The agent keeps running until the package restarts it.
 set -e
 [ -e /usr/lib/esnode/.installed-archive ] || exit 0
 echo "Replacing the esnode that install.sh installed; its configuration and state stay."

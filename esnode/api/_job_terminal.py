@@ -95,7 +95,7 @@ def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
 
 def _open_session(job: Job, folder: Path, *, has_terminal: bool) -> str:
     from esnode.workloads._process.containers.arguments import container_name
-    from esnode.workloads._process.launch import has_older_supervisor
+    from esnode.workloads._process.launch import needs_replaced_files
     from esnode.workloads._process.sessions import request_session
 
     if job.phase is not Phase.RUNNING or job.spec is None:
@@ -103,10 +103,11 @@ def _open_session(job: Job, folder: Path, *, has_terminal: bool) -> str:
     if container := container_command(job.spec.command):
         words = [*container.client, "exec", "-it", container_name(container, job), "sh"]
         raise JobRefused(f"job {job.name} is a container; on its node, run `{shlex.join(words)}`")
-    if has_older_supervisor(folder, job):
+    if needs_replaced_files(folder, job):
         raise JobRefused(
-            f"job {job.name} started before esnode was upgraded, and can be entered only after "
-            "its next start"
+            f"job {job.name} started before esnode was upgraded, so `job exec` cannot enter it. "
+            f"To cure that, run `esnode job stop {job.id}`, then `esnode job resume {job.id}`. "
+            "A job without a checkpoint loses its work"
         )
     try:
         return request_session(folder, has_terminal=has_terminal)

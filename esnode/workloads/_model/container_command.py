@@ -1,21 +1,25 @@
 """Parses a `docker run` or `podman run` command line. No I/O.
 
+A job's container wrappers run a copy of this file, so it may import only the standard library.
+
 Sources: the reference pages of `docker container run` and `podman-run`.
 """
 
+import csv
 import re
 from collections.abc import Collection, Iterator, Sequence
 from itertools import dropwhile
 from typing import NamedTuple
 
-from cluster.base.structs import dataclass
-
+CDI_NVIDIA = "nvidia.com/gpu="
+"""Begins the name of an NVIDIA GPU in the Container Device Interface."""
+_GPU_REQUEST_KEYS = ("capabilities", "driver", "options")
 _CLIENTS = ("docker", "podman", "podman-remote")
 _CLIENT_VARIABLES = ("DOCKER_", "CONTAINER_", "CONTAINERS_", "XDG_", "SSL_CERT_")
 _STARTS_CONTAINER = re.compile(r"\b(docker|podman)[ -]+(container +|compose +)?(run|start|up)\b")
 """Finds `docker run`, `podman compose up` and the like anywhere in a command line."""
 _GPU_RUNTIMES = ("nvidia", "amd")
-_GPU_DEVICES = ("nvidia.com/gpu=", "amd.com/gpu=", "/dev/kfd")
+_GPU_DEVICES = (CDI_NVIDIA, "amd.com/gpu=", "/dev/kfd")
 _CLIENT_SWITCHES = (
     "-D", "--debug", "--tls", "--tlsverify", "-r", "--remote", "--syslog", "--noout",
     "--transient-store",
@@ -51,8 +55,7 @@ class Option(NamedTuple):
         return (f"{self.name}={self.value}",) if is_switch else (self.name, self.value)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ContainerCommand:
+class ContainerCommand(NamedTuple):
     """A command that runs one container."""
 
     client: tuple[str, ...]
@@ -79,10 +82,10 @@ class ContainerCommand:
 
 def container_command(command: Sequence[str]) -> ContainerCommand | None:
     """Return the parsed command; None if it does not run a container."""
-    return _command_with_verb(command, "run")
+    return command_with_verb(command, "run")
 
 
-def _command_with_verb(command: Sequence[str], verb: str) -> ContainerCommand | None:
+def command_with_verb(command: Sequence[str], verb: str) -> ContainerCommand | None:
     """Parse `run` or `create`, which take the same options."""
     words = list(dropwhile(_is_prefix, command))
     if not words or not _is_client(words[0]):
@@ -99,6 +102,19 @@ def _command_with_verb(command: Sequence[str], verb: str) -> ContainerCommand | 
     return ContainerCommand(
         client=client, options=tuple(options), image=rest[0], arguments=tuple(rest[1:])
     )
+
+
+def gpu_request(command: ContainerCommand, option: Option, gpus: list[str]) -> list[Option]:
+    """Return the options that replace a request for GPUs by one for these UUIDs."""
+    if option.name == "--device":
+        return [Option("--device", CDI_NVIDIA + gpu) for gpu in gpus]
+    if command.is_podman:  # Podman's --gpus takes CDI names
+        return [Option("--gpus", gpu) for gpu in gpus]
+    # Docker parses the value as CSV: `"device=GPU-a,GPU-b","capabilities=compute"`.
+    fields = next(csv.reader([" ".join((option.value or "").splitlines())]), [])
+    other_fields = [field for field in fields if field.partition("=")[0] in _GPU_REQUEST_KEYS]
+    quoted = (field.replace('"', '""') for field in (f"device={','.join(gpus)}", *other_fields))
+    return [Option("--gpus", ",".join(f'"{field}"' for field in quoted))]
 
 
 def hides_container(command: Sequence[str]) -> bool:

@@ -223,6 +223,7 @@ def launch_document(
         # A command of `job exec` must not report steps or save checkpoints as the job.
         "exec_environment": without_hook if spec.is_instrumented else None,
         "takes_requests": True,
+        "imports_at_start": True,
         "log_copy": expanded_path(spec.log_copy_path or "", job.id, spec.name),
         "workdir": workdir,
         "uid": job.owner.uid,
@@ -291,8 +292,20 @@ def _stop_after_seconds(job: Job, spec: JobSpec) -> float | None:
 
 def has_older_supervisor(folder: Path, job: Job) -> bool:
     """Whether an agent before 0.9.0 started the job, so that its supervisor takes no requests."""
+    return _launch_lacks(folder, job, "takes_requests")
+
+
+def needs_replaced_files(folder: Path, job: Job) -> bool:
+    """Whether an agent before 0.12.0 started the job.
+
+    For `job exec`, its supervisor would import files that the upgrade has removed.
+    """
+    return _launch_lacks(folder, job, "imports_at_start")
+
+
+def _launch_lacks(folder: Path, job: Job, key: str) -> bool:
     try:
-        return not json.loads((folder / launch_file(job.epoch)).read_bytes()).get("takes_requests")
+        return not json.loads((folder / launch_file(job.epoch)).read_bytes()).get(key)
     except (OSError, *PARSE_ERRORS):
         return False
 

@@ -18,12 +18,15 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import structlog
+
 from cluster.base import system
 from cluster.base._reserve import reserve_of
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import replace
 from esnode.runtime._oom import count_oom_kills
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.workloads import supervisor
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
@@ -37,7 +40,7 @@ from esnode.workloads._process.adapters import (
 )
 from esnode.workloads._process.containers.arguments import container_name
 from esnode.workloads._process.containers.container import RECORD_FILE, Container
-from esnode.workloads._process.containers.wrappers import wrap_container_programs
+from esnode.workloads._process.containers.wrappers import renew_wrappers, wrap_container_programs
 from esnode.workloads._process.device_denial import deny_gpus
 from esnode.workloads._process.inheritance import inherit
 from esnode.workloads._process.leftovers import (
@@ -56,7 +59,9 @@ from esnode.workloads._process.signal_handlers import flatten, process_tree
 if TYPE_CHECKING:
     from esnode.workloads._process.checkpointing import Checkpointer
 
-SUPERVISOR = Path(__file__).parents[1] / "supervisor" / "main.py"
+log = structlog.get_logger("esnode.jobs")
+
+SUPERVISOR = Path(supervisor.__file__).with_name("main.py")
 START_SECONDS = 10.0
 """How long to wait for the supervisor to start; a slower one is polled later."""
 _NAMES = ("ESNODE_JOB_ID", "ESNODE_JOB_EPOCH", "ESNODE_JOB_AGENT")
@@ -105,9 +110,18 @@ class LocalProcesses:
         self._leftovers = LeftoverProcesses(self._folder, groups)
 
     def prepare(self) -> None:
-        """Detect cgroup support and create the parent cgroups."""
+        """Renew the wrappers of running jobs, detect cgroups and create the parent cgroups."""
+        self._renew_wrappers()
         if not self._has_fixed_groups:
             self._use(cgroups.probe(self._cgroup_root))
+
+    def _renew_wrappers(self) -> None:
+        for lock in self._folder.glob(f"*/{launch.LOCK}"):
+            try:
+                if is_locked(lock):
+                    renew_wrappers(lock.parent)
+            except (OSError, ValueError) as error:  # one job's files must not affect the others
+                log.warning("job_wrappers_not_renewed", job=lock.parent.name, error=str(error))
 
     def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         """Start a job that has no running processes.

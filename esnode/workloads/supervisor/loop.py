@@ -16,14 +16,16 @@ import json
 import os
 import select
 import signal
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from esnode.runtime._oom import OOM_WARNING, count_oom_kills
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads.supervisor import _requests
 from esnode.workloads.supervisor._abandoned import describe_abandoned, process_name
 from esnode.workloads.supervisor._container_memory import ContainerMemory
+from esnode.workloads.supervisor._interactive import InteractiveTerminal
 from esnode.workloads.supervisor._roles import ProcessRoles
+from esnode.workloads.supervisor._session import run_session
 from esnode.workloads.supervisor._system_state import is_system_stopping
 from esnode.workloads.supervisor._terminal import open_output
 from esnode.workloads.supervisor.output import RotatingLog
@@ -40,9 +42,6 @@ from esnode.workloads.supervisor.processes import (
     tagged_processes,
 )
 from esnode.workloads.supervisor.spawn import exec_job
-
-if TYPE_CHECKING:
-    from esnode.workloads.supervisor._interactive import InteractiveTerminal
 
 STATE_SCHEMA = "esnode.job_state/1"
 FENCE_SECONDS = 2.0
@@ -97,11 +96,11 @@ class JobSupervisor:
 
     def __init__(self, launch: dict[str, Any]) -> None:
         self.launch = launch
+        # These two are too large for every supervisor, so only the jobs that need them load them.
         if launch.get("resume"):
-            # Only these jobs need it, and an upgrade may replace its files before a restart.
-            __import__("esnode.workloads.supervisor._resume")
+            from esnode.workloads.supervisor import _resume  # noqa: F401  # for `exec_job`
         if launch.get("files"):
-            __import__("esnode.workloads.supervisor._submitted_files")
+            from esnode.workloads.supervisor import _submitted_files  # noqa: F401  # likewise
         self.epoch = int(launch["epoch"])
         self.output = RotatingLog(launch)
         self.cgroup = Cgroup(launch)
@@ -214,9 +213,6 @@ class JobSupervisor:
 
     def _open_terminal(self) -> None:
         """Wait for the client of an interactive job, without which the command never starts."""
-        # Imported late: other jobs' supervisors need no sockets.
-        from esnode.workloads.supervisor._interactive import InteractiveTerminal
-
         try:
             self._terminal = InteractiveTerminal(self.launch)
         except OSError as error:
@@ -228,7 +224,7 @@ class JobSupervisor:
         self.state["phase"] = "waiting"
         self.persist()
 
-    def _serve_terminal(self, terminal: "InteractiveTerminal", ready: list[int]) -> None:
+    def _serve_terminal(self, terminal: InteractiveTerminal, ready: list[int]) -> None:
         terminal.serve(ready)
         if terminal.is_abandoned and not self.stop_reason:
             self.end("stopped")
@@ -696,8 +692,6 @@ def _fork_session(launch: dict[str, Any], cgroup: Cgroup, folder: str, has_termi
         if pid := os.fork():
             return pid
         try:
-            from esnode.workloads.supervisor._session import run_session
-
             run_session(launch, cgroup, folder, has_terminal=has_terminal)
         finally:
             os._exit(0)

@@ -3,6 +3,8 @@
 A separate daemon, so that jobs outlive the agent. One runs per job, so keep imports minimal. As a
 subreaper it adopts the job's orphans and knows when all have exited.
 
+It imports all of its esnode modules at its start, because an upgrade may replace or move them.
+
 A job's *epoch* increases whenever the job changes its node. The *fence* is a file with the highest
 epoch that has started in the job's directory; a supervisor of a lower epoch must not run the job.
 

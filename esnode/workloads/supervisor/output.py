@@ -1,10 +1,9 @@
 """Writes job logs. A full disk never blocks or kills the job."""
 
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from esnode.workloads.supervisor._long_output import LongOutput
+from esnode.workloads.supervisor._long_output import LongOutput
 
 
 class RotatingLog:
@@ -20,8 +19,7 @@ class RotatingLog:
         """The last write error."""
         self.file = -1
         self.size = 0
-        self._launch = launch
-        self._long_output: LongOutput | None = None
+        self._long_output = LongOutput(launch)
 
     def write(self, data: bytes) -> None:
         """Append output, rotating as needed."""
@@ -42,25 +40,16 @@ class RotatingLog:
     def finish(self) -> None:
         """Complete the user's file, if the job's output has needed one."""
         names = [name for name in map(_name, reversed(range(self.files))) if os.path.exists(name)]
-        if len(names) == self.files and (long_output := self._load_long_output()):
-            long_output.complete(names)
-
-    def _load_long_output(self) -> "LongOutput | None":
-        """Most jobs never fill the store, so their supervisors save this module's memory."""
-        try:
-            from esnode.workloads.supervisor._long_output import LongOutput
-        except ImportError:  # a rollback has removed it, which must not end the job
-            return None
-        self._long_output = self._long_output or LongOutput(self._launch)
-        return self._long_output
+        if len(names) == self.files:
+            self._long_output.complete(names)
 
     def _rotate(self) -> None:
         if self.file >= 0:
             os.close(self.file)
             self.file = -1
             oldest = _name(self.files - 1)
-            if os.path.exists(oldest) and (long_output := self._load_long_output()):
-                long_output.save(oldest, _name(self.files - 2))
+            if os.path.exists(oldest):
+                self._long_output.save(oldest, _name(self.files - 2))
             for number in range(self.files - 1, 0, -1):
                 if os.path.exists(_name(number - 1)):
                     os.replace(_name(number - 1), _name(number))

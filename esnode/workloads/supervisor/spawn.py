@@ -24,13 +24,11 @@ ERROR_BYTES_MAX = 4000
 """Below PIPE_BUF, so the write is atomic."""
 
 
-def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> NoReturn:
-    """Exec the job, or write the error to the descriptor `told` and exit.
+def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int) -> NoReturn:
+    """Exec the job, or write the error to `error_fd` and exit.
 
     Call with all signals blocked.
     """
-    # `told` is the released name. An alias for it would make every supervisor import `inspect`.
-    error_fd = told
     step = ""
     try:
         _reset_signals()

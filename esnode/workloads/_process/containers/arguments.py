@@ -2,16 +2,19 @@
 
 The job's command is `docker run ...` or `podman run ...`. The rewritten command gives the container
 a known name and labels, passes the job's variables in, and replaces any request for GPUs with the
-GPUs that the job was allocated. The *client* is the `docker` or `podman` program, and CDI is the
-Container Device Interface.
+GPUs that the job was allocated. The *client* is the `docker` or `podman` program.
 """
 
-import csv
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from esnode.workloads._model.container_command import ContainerCommand, Option, is_client_variable
+from esnode.workloads._model.container_command import (
+    ContainerCommand,
+    Option,
+    gpu_request,
+    is_client_variable,
+)
 from esnode.workloads._model.gpu_options import GPU_VARIABLES
 from esnode.workloads._model.job import Job
 from esnode.workloads._process.gpu_environment import from_zero
@@ -27,8 +30,6 @@ _NO_AGENT = "container"
 It is no agent's ID, so the agent's search for leftover processes skips the container, which is
 stopped through its engine instead.
 """
-_GPU_REQUEST_KEYS = ("capabilities", "driver", "options")
-_CDI_NVIDIA = "nvidia.com/gpu="
 _DEVICES = {"ROCR_VISIBLE_DEVICES": ("/dev/kfd", "/dev/dri"), "ZE_AFFINITY_MASK": ("/dev/dri",)}
 """For AMD and Intel, the container gets all devices, and this variable selects the job's."""
 _WSL_DEVICE = "/dev/dxg"
@@ -99,25 +100,13 @@ def _users_options(
             yield option
         elif gpus and option.name not in replaced:
             replaced.add(option.name)
-            yield from _gpu_request(command, option, gpus)
+            yield from gpu_request(command, option, gpus)
     if command.requests_gpus or any(map(_is_render_node, command.options)):
         yield from (Option("--device", path) for path in devices)
 
 
 def _is_render_node(option: Option) -> bool:
     return option.name == "--device" and (option.value or "").startswith("/dev/dri")
-
-
-def _gpu_request(command: ContainerCommand, option: Option, gpus: list[str]) -> list[Option]:
-    if option.name == "--device":
-        return [Option("--device", _CDI_NVIDIA + gpu) for gpu in gpus]
-    if command.is_podman:  # Podman's --gpus takes CDI names
-        return [Option("--gpus", gpu) for gpu in gpus]
-    # Docker parses the value as CSV: `"device=GPU-a,GPU-b","capabilities=compute"`.
-    fields = next(csv.reader([" ".join((option.value or "").splitlines())]), [])
-    other_fields = [field for field in fields if field.partition("=")[0] in _GPU_REQUEST_KEYS]
-    quoted = (field.replace('"', '""') for field in (f"device={','.join(gpus)}", *other_fields))
-    return [Option("--gpus", ",".join(f'"{field}"' for field in quoted))]
 
 
 def _variables(

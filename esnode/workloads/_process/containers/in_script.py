@@ -1,4 +1,7 @@
-"""Runs a script's `docker run` on the job's GPUs: `python -I in_script.py UUIDS INDEXES CLIENT...`.
+"""Runs a script's `docker run` on the job's GPUs.
+
+The arguments are `UUIDS INDEXES CLIENT...`. `wrappers` copies this file and `container_command`
+into the job's directory, so this file may import no other module of esnode.
 
 `all`, a count and indexes then refer to the job's GPUs. INDEXES is the job's
 `CUDA_VISIBLE_DEVICES`. Exit codes: the client's, or 125 for a GPU that the job does not have.
@@ -9,16 +12,17 @@ import re
 import signal
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 from typing import NoReturn
 
-if __name__ == "__main__":
-    sys.path.append(str(Path(__file__).parents[4]))  # isolated mode may not find the package
+from esnode.workloads._model.container_command import (
+    CDI_NVIDIA,
+    ContainerCommand,
+    Option,
+    command_with_verb,
+    gpu_request,
+)
 
-from esnode.workloads._model.container_command import ContainerCommand, Option, _command_with_verb
-from esnode.workloads._process.containers.arguments import _CDI_NVIDIA, _gpu_request
-
-_EXIT_REFUSED = 125
+EXIT_REFUSED = 125
 """Docker's code for its own errors."""
 _LIST = r"(all|\d{1,4}(?:,\d{1,4})*)(?![\w:-])"
 """Matches `all` or indexes, but not a UUID or a MIG device such as `0:1`."""
@@ -32,7 +36,7 @@ class NotOwnGpu(Exception):
 def on_job_gpus(words: Sequence[str], uuids: list[str], indexes: list[str]) -> list[str]:
     """Return a client's command with UUIDs in its requests for GPUs. Raises `NotOwnGpu`."""
     for verb in ("run", "create"):
-        if command := _command_with_verb(words, verb):
+        if command := command_with_verb(words, verb):
             options = _translated_options(command, uuids, indexes)
             return [*command.client, verb, *options, command.image, *command.arguments]
     return list(words)
@@ -50,17 +54,17 @@ def _translated_options(
         value = _with_value(option)
         is_variable = option.name in ("-e", "--env")
         if option.name == "--gpus" and (match := re.search(f"device={_LIST}", value)):
-            options += _gpu_request(command, option, select(match[1]))
+            options += gpu_request(command, option, select(match[1]))
         elif option.name == "--gpus" and (match := _COUNT.search(value)):
             has_all = match[1] in ("all", "-1")
             if command.is_podman and not has_all:  # Podman reads a number as an index
                 chosen = select(match[1])
             else:
                 chosen = _first(uuids, len(uuids) if has_all else int(match[1]))
-            options += _gpu_request(command, option, chosen) if chosen else [option]
-        elif option.name == "--device" and (match := re.match(_CDI_NVIDIA + _LIST, value)):
+            options += gpu_request(command, option, chosen) if chosen else [option]
+        elif option.name == "--device" and (match := re.match(CDI_NVIDIA + _LIST, value)):
             has_all = match[1] == "all"
-            options += _gpu_request(command, option, select(match[1]))
+            options += gpu_request(command, option, select(match[1]))
         elif is_variable and (match := re.match(f"(NVIDIA_VISIBLE_DEVICES=){_LIST}", value)):
             has_all = match[2] == "all"
             options.append(Option(option.name, match[1] + ",".join(select(match[2]))))
@@ -109,7 +113,7 @@ def main(uuids: str, indexes: str, *words: str) -> NoReturn:
         command = on_job_gpus(words, uuids.split(","), indexes.split(","))
     except NotOwnGpu as error:
         sys.stderr.write(f"esnode: {error}. Use $CUDA_VISIBLE_DEVICES, or raise --gpus.\n")
-        sys.exit(_EXIT_REFUSED)
+        sys.exit(EXIT_REFUSED)
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and exec would keep that
     os.execv(command[0], command)
 

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from esnode.workloads._process.containers.in_script import NotOwnGpu, on_job_gpus
-from esnode.workloads._process.containers.wrappers import wrap_container_programs
+from esnode.workloads._process.containers.wrappers import renew_wrappers, wrap_container_programs
 
 UUIDS = ["GPU-aa-1", "GPU-bb-2"]
 BOTH = "--gpus '\"device=GPU-aa-1,GPU-bb-2\"'"
@@ -83,3 +83,29 @@ def test_the_wrappers_run_the_programs_on_the_jobs_path(tmp_path):
     lines = ["ps", 'run --gpus "device=GPU-bb-2" image', "125", "2,3", "3"]
     assert done.stdout.decode().splitlines() == lines
     assert b"asks for 4 GPUs, but the job has 2" in done.stderr
+
+
+@pytest.fixture
+def run_in_job(tmp_path):
+    """Return a function that runs a script in a job whose state directory is `tmp_path`."""
+    (tmp_path / "docker").write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / "docker").chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.defpath}", "CUDA_VISIBLE_DEVICES": "2,3"}
+    environment["PATH"] = wrap_container_programs(tmp_path, environment, UUIDS)
+    return lambda script: subprocess.run(
+        ["sh", "-c", script], env=environment, capture_output=True, text=True, check=False
+    )
+
+
+def test_a_wrapper_that_cannot_run_its_script_refuses_gpus_until_it_is_renewed(
+    tmp_path, run_in_job
+):
+    (script,) = (tmp_path / "bin").glob(".*.zip")
+    script.unlink()
+
+    refused = run_in_job("docker ps; docker run --gpus all image")
+    renew_wrappers(tmp_path)
+
+    assert (refused.returncode, refused.stdout) == (125, "ps\n")
+    assert "cannot limit the container to the job's GPUs" in refused.stderr
+    assert '"device=GPU-aa-1,GPU-bb-2"' in run_in_job("docker run --gpus all image").stdout
