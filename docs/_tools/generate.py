@@ -141,7 +141,7 @@ CLI_HEAD = """\
 `--agent URL`, [`--socket`](operating/remote.md), `--no-color` and each
 [setting](configuration.md) as a flag.
 `-o json` is the same as `--json`, which prints a [JSON document](json.md), and `-o wide` is
-`--wide`. [Older commands](#older-commands) are listed at the end.
+`--wide`. [Second names](#second-names) are listed at the end.
 
 ## Exit codes
 
@@ -157,10 +157,14 @@ a fallback is active, or there is another alarm |
 """
 
 REPLACED_HEAD = """\
-## Older commands
+## Second names
 
-These commands work as before, and `--help` describes their options.
+These names work too. ESNODE-Core's spellings are on the page about
+[replacing it](operating/replacing-exporters.md#commands-of-esnode-core).
 """
+CORE_COMMANDS = (
+    "daemon", "cli", "plan", "apply", "enforce", "enable-metric-set", "disable-metric-set",
+)  # fmt: skip
 
 HTTP_HEAD = """\
 # HTTP API
@@ -552,8 +556,12 @@ def render_cli() -> str:
             parts += describe_command(path, command)
         else:
             parts.append(f"The same as [`{first}`](#{first.replace(' ', '-')}).")
-    rows = [[f"`{old}`", f"`{new}`"] for old, new in replaced.items()]
-    parts += [REPLACED_HEAD.rstrip(), "\n".join(table(["Command", "Use instead"], rows))]
+    rows = [
+        [f"`{name}`", f"`{command}`"]
+        for name, command in replaced.items()
+        if name.removeprefix("esnode ") not in CORE_COMMANDS
+    ]
+    parts += [REPLACED_HEAD.rstrip(), "\n".join(table(["Name", "The same as"], rows))]
     return "\n\n".join(parts) + "\n"
 
 

@@ -31,7 +31,6 @@ COMMANDS = {
     "racks": "esnode.cli.listings:racks",
     "gpus": "esnode.cli.listings:gpus",
     "jobs": "esnode.cli.listings:jobs",
-    "top": "esnode.cli.listings:top",
     "logs": "esnode.cli.job.logs:logs",
     "node": "esnode.cli.node:node",
     "events": "esnode.cli.events:events",
@@ -80,7 +79,6 @@ SUMMARIES = {
     "racks": "List the racks, with draw and budget, or show one.",
     "gpus": "List the GPUs of all nodes, with draw, cap and job.",
     "jobs": "List the jobs of all nodes, with watts and speed.",
-    "top": "Watch the jobs and GPUs of all nodes.",
     "logs": "Print a job's output, from any node.",
     "node": "Inspect this machine, even while its agent is down.",
     "events": "Inspect and resolve this node's GPU and kernel faults.",
@@ -166,7 +164,6 @@ SECTIONS = {
 _REPLACED = {
     "daemon": "esnode agent",
     "cli": "esnode console",
-    "top": "esnode jobs --watch",
     "logs": "esnode job logs",
     "migrate": "esnode job migrate",
     "plan": "esnode policy plan",
@@ -175,7 +172,7 @@ _REPLACED = {
     "enable-metric-set": "esnode config set enable_NAME=true",
     "disable-metric-set": "esnode config set enable_NAME=false",
 }
-"""Older commands that still work, each with the command to use instead."""
+"""Second names, most of them ESNODE-Core's, each with the command that the manual uses."""
 
 HINTS = {
     "reload": "send SIGHUP to the agent to reload its configuration",

@@ -1,8 +1,6 @@
-"""`esnode nodes`, `racks`, `jobs`, `gpus` and `top`: the whole cluster, or a standalone node."""
+"""`esnode nodes`, `racks`, `jobs` and `gpus`: the whole cluster, or a standalone node."""
 
 import json
-import sys
-import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -12,16 +10,16 @@ import click
 from cluster.base import system
 from esnode.cli.job.client import fetch_jobs
 from esnode.cli.job.cluster_jobs import job_table
-from esnode.cli.job.views import LocalJobsScreen
+from esnode.cli.job.views import LocalJobsScreen, local_notes, placed_elsewhere
 from esnode.cli.shared._table_options import usage_errors, with_table_options
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
-from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import (
     control_endpoint,
     exits_on_error,
     note,
     parsing_response,
     query_endpoint,
+    with_socket,
 )
 from esnode.cli.shared.text import echo, one_line, terminal_width
 from esnode.cli.watch import refresh
@@ -156,14 +154,14 @@ def racks(ctx: click.Context, /, rack: str | None, is_watching: bool, **options:
 
     Exit code 1: the cluster is degraded, or RACK is not ok.
     """
-    from esnode.cli.cluster import members
+    from esnode.cli.cluster.rack import show_rack
 
     if rack is None:
         _cluster_table(ctx, "racks", is_watching, **options)
     elif is_watching:
         raise click.UsageError("--watch takes no RACK; use `esnode nodes --rack RACK --watch`")
     else:
-        ctx.invoke(members.rack, rack_id=rack, **options)
+        show_rack(ctx, rack, **options)
 
 
 def _cluster_table(ctx: click.Context, part: str, is_watching: bool, **options: Any) -> None:
@@ -265,7 +263,11 @@ def jobs(
             return {**document, "jobs": selected(document["jobs"])}
 
     def render_local(document: NodeJobList) -> tuple[str, list[str]]:
-        return no_match() or local_screen.render(document, is_all=is_all), []
+        if as_json:
+            return "", []
+        placed = [] if is_all else placed_elsewhere(endpoint, document)
+        text = no_match() or local_screen.render(document, is_all=is_all, placed=placed)
+        return text, local_notes(document, is_all=is_all, placed=placed)
 
     def read() -> ClusterJobList:
         document = _fetch_jobs(endpoint, is_all=is_all)
@@ -286,6 +288,20 @@ def jobs(
     printed = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
     if printed and (printed.get("warning") or any(row["trouble"] for row in printed["nodes"])):
         ctx.exit(EXIT_DEGRADED)
+
+
+@click.command(name="list")
+@click.option("--all", "-a", "is_all", is_flag=True, help="Include finished and migrated jobs.")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.jobs/1).")
+@with_socket
+@click.pass_context
+def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_json: bool) -> None:
+    """List the jobs of this node, as `esnode jobs --local` does.
+
+    \b
+      esnode job list --all
+    """
+    ctx.invoke(jobs, is_local=True, is_all=is_all, as_json=as_json)
 
 
 def _words(options: Sequence[str]) -> set[str]:
@@ -440,44 +456,6 @@ def _print(
     for line in notes:
         note(line)
     return document
-
-
-@click.command()
-@click.option("--once", is_flag=True, help="Print once and exit.")
-@click.pass_context
-@exits_on_error
-def top(ctx: click.Context, *, once: bool) -> None:
-    """Watch the jobs and GPUs of all nodes, highest draw first. Ctrl-C exits.
-
-    \b
-    esnode top
-    """
-    from esnode.cli.live import Screen
-
-    endpoint = query_endpoint(ctx)
-    screen = Screen(is_colored=False)
-    if once or not sys.stdout.isatty():
-        echo(_top_screen(endpoint))
-        return
-    with until_interrupted():
-        while True:
-            screen.draw("esnode top   Ctrl-C to exit", _top_screen(endpoint))
-            time.sleep(_REFRESH_SECONDS)
-
-
-def _top_screen(endpoint: "AgentEndpoint") -> str:
-    job_list = _fetch_jobs(endpoint, is_all=False)
-    gpu_list = _fetch_gpus(endpoint)
-    with parsing_response(endpoint.shown):
-        job_list["jobs"].sort(key=lambda job: -(job.get("power_watts") or 0.0))
-        gpu_list["gpus"].sort(key=lambda gpu: -(gpu["power_watts"] or 0.0))
-        notes = dict.fromkeys((*_job_notes(job_list), *_gpu_notes(gpu_list)))
-        blocks = (
-            "\n".join(notes),
-            job_table(job_list["jobs"]) or "no queued or running jobs",
-            _gpu_table(gpu_list) or ("no GPUs listed" if _gpu_notes(gpu_list) else "no GPUs"),
-        )
-    return "\n\n".join(filter(None, blocks))
 
 
 def _fetch_jobs(endpoint: "AgentEndpoint", *, is_all: bool) -> ClusterJobList:

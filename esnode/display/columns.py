@@ -406,25 +406,3 @@ RACK_COLUMNS: tuple[Column[RackStatus], ...] = (
     _watts("STRANDED", "power", "stranded_watts", is_wide=True, keeps=3),
     _text("SPEAKER", "speaker", is_wide=True, keeps=2),
 )
-
-MEMBER_COLUMNS: tuple[Column[MemberStatus], ...] = (
-    _text("NODE", "name", keeps=ALWAYS),
-    _text("ADDRESS", "address", keeps=12),
-    _text("STATE", "state", keeps=ALWAYS),
-    _text("RACK", "rack", keeps=10),
-    _text("VERSION", "version", keeps=5),
-    Column(
-        name="ID",
-        write=lambda row, _: str(row.get("id"))[:8],
-        read=lambda row: str(row.get("id")),
-        keeps=11,
-    ),
-    Column(
-        name="SEEN",
-        write=lambda row, _: _last_seen_text(row),
-        read=lambda row: figure(row.get("last_heard_seconds")),
-        is_right=True,
-        measure=SECONDS,
-        keeps=6,
-    ),
-)

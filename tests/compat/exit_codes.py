@@ -14,7 +14,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.compat.interfaces import FROZEN, read_frozen
+from tests.compat.interfaces import DELETED_COMMANDS, FROZEN, read_frozen
 from tests.compat.racks import ONE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.support.builders.profiles import ALWAYS, policy
@@ -39,12 +39,12 @@ OTHER_COMMANDS = {
         "power gate --timeout 20s", "why missing",
     ),
     "budget enforced": (
-        "audit verify", "cluster members", f"cluster drain {TWO} --dry-run", "control plan",
+        "audit verify", f"cluster drain {TWO} --dry-run", "control plan",
         "job show sleeper", "job logs sleeper", "migrate sleeper --dry-run", "why sleeper",
         "policy diff profile.yaml", "policy status", "power explain", "power gate --timeout 20s",
         "power budget set r01 10W --yes", "power budget set r01 much --yes", "power limit list",
     ),
-    "failed peer": ("cluster members", "job list", "power gate --timeout 20s"),
+    "failed peer": ("job list", "power gate --timeout 20s"),
     "faulty GPU on a peer": (f"gpus --node {ONE}", f"gpus --node {TWO}"),
     "faulty GPU on both nodes": ("job list", "job show sleeper"),
 }  # fmt: skip
@@ -112,7 +112,11 @@ class ScriptedRack(UpgradingRack):
 def read_exit_codes(version):
     """Return the exit codes of a release, by state and command."""
     return {
-        state: {command: int(code) for code, _, command in (line.partition(" ") for line in lines)}
+        state: {
+            command: int(code)
+            for code, _, command in (line.partition(" ") for line in lines)
+            if command not in DELETED_COMMANDS
+        }
         for state, lines in read_frozen(f"{version}-exit-codes").items()
     }
 

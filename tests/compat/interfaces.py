@@ -29,6 +29,13 @@ LIBRARY = {
 """The Python names that the manual shows, by module. None stands for the module's `__all__`."""
 
 
+DELETED_COMMANDS = (
+    "top", "job top", "cluster members", "cluster rack", "cluster jobs", "cluster remove",
+    "cluster forget",
+)  # fmt: skip
+"""Commands of the last release that were deleted on purpose. The changelog names replacements."""
+
+
 def read_frozen(name):
     sections = {}
     for line in (FROZEN / f"{name}.txt").read_text().splitlines():

@@ -37,7 +37,7 @@ FROM_THE_HOST = ("/status", "/v1/status")
 TRANSIENT = ("$.cap.settle_seen.",)
 """JSON keys that are present only if a power limit happened to be settling when it was read."""
 COMMANDS = (
-    "audit verify", "cluster members", "cluster operator list", "cluster show-certificate",
+    "audit verify", "cluster operator list", "cluster show-certificate",
     f"cluster drain {TWO} --dry-run", "config show", "control plan", "job explain counter",
     "policy history", "policy lint profile.yaml", "policy plan profile.yaml", "policy status",
     "power explain", "power gate", "power status", "profiles", "simulated history",

@@ -22,7 +22,7 @@ from tests.compat.release import COMMITS, LAST_RELEASE
 from tests.support.harness.agents import REPOSITORY
 
 SETTINGS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
-ACCEPTED_KINDS = ("corrected result", "wording", "private name")
+ACCEPTED_KINDS = ("corrected result", "wording", "private name", "deleted command")
 
 
 def _git(*words):

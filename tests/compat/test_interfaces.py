@@ -8,6 +8,7 @@ from functools import reduce
 import click
 import httpx
 import pytest
+from click.testing import CliRunner
 
 from esnode.cli import cli
 from tests.compat import interfaces
@@ -109,6 +110,8 @@ def test_signature_check_separates_additions_from_breaks(new, is_break):
 def test_commands_and_flags(frozen):
     broken = []
     for path, old in sections(frozen, "command"):
+        if path.removeprefix("esnode ") in interfaces.DELETED_COMMANDS:
+            continue
         command = cli
         for word in path.split()[1:]:
             command = command.get_command(click.Context(command), word)
@@ -116,7 +119,16 @@ def test_commands_and_flags(frozen):
         new = set(interfaces.command_entries(command))
         broken += [f"{path}: lost {e}" for e in set(old) - new if not e.endswith(" required")]
         broken += [f"{path}: {e}" for e in new - set(old) if e.endswith(" required")]
-    assert not broken, "\n".join(broken)
+    # Deliberate: `job status` is now a second name for `job show`.
+    assert broken == ["esnode job status: $1= required"]
+
+
+@pytest.mark.parametrize("name", interfaces.DELETED_COMMANDS)
+def test_deleted_command_names_its_replacement(name):
+    result = CliRunner().invoke(cli, name.split(), prog_name="esnode")
+
+    assert result.exit_code == 2
+    assert f"no command {name.split()[-1]!r}; use `esnode " in result.output
 
 
 def test_config_keys_and_environment_variables(frozen):

@@ -42,7 +42,7 @@ FIRST = {
     "energy": "report",
     "cost": "report",
     "job move": "job migrate",
-    "node remove": "cluster remove",
+    "node remove": "cluster recover",
     "certificate renew": "cluster renew",
     "power floor": "power slot set",
     "meters": "power meter",

@@ -309,7 +309,6 @@ def membership(folder):
     for name in ("n4", "n6"):
         rack.destroy(name)
         shutil.rmtree(life.destroyed.pop(name).folder)
-        rack.sign("n1", f"cluster forget {name}")
         life.add(name, "r01")
         rack.wait(10)
         rack.sign("n1", f"cluster recover {name} --powered-off")

@@ -12,9 +12,6 @@ COMMANDS = {
     "kubernetes": "esnode.cli.cluster.kubernetes:kubernetes",
     "status": "esnode.cli.cluster.status:status",
     "alerts": "esnode.cli.cluster.alerts:alerts",
-    "members": "esnode.cli.cluster.members:members",
-    "rack": "esnode.cli.cluster.members:rack",
-    "jobs": "esnode.cli.job.cluster_jobs:jobs",
     "events": "esnode.cli.cluster.events:events",
     "leave": "esnode.cli.cluster.join:leave",
     "renew": "esnode.cli.cluster.join:renew",
@@ -25,8 +22,6 @@ COMMANDS = {
     "unfreeze": "esnode.cli.cluster.freeze:unfreeze",
     "approve": "esnode.cli.cluster.admission:approve",
     "recover": "esnode.cli.power.recover_node:recover",
-    "remove": "esnode.cli.cluster.admission:remove",
-    "forget": "esnode.cli.cluster.admission:forget",
     "revoke": "esnode.cli.cluster.admission:revoke",
     "operator": "esnode.cli.cluster.operators:operator",
     "log": "esnode.cli.cluster.operators:log",
@@ -42,9 +37,6 @@ SUMMARIES = {
     "kubernetes": "Set up and remove a cluster that runs on Kubernetes.",
     "status": "Show the cluster, its racks and its nodes.",
     "alerts": "List every active condition and firing policy, worst first.",
-    "members": "List the members with their addresses (alias: ls).",
-    "rack": "Show one rack and its nodes.",
-    "jobs": "List the jobs of all nodes.",
     "events": "Show what happened, on all nodes.",
     "leave": "Leave the cluster gracefully.",
     "renew": "Renew this node's certificate, keeping its key.",
@@ -55,8 +47,6 @@ SUMMARIES = {
     "unfreeze": "Resume power trading and automatic actions.",
     "approve": "Approve a pending node join request.",
     "recover": "Free a dead node's watts and name, and resume its jobs.",
-    "remove": "Remove a failed or departed node from the cluster.",
-    "forget": "Free the name of a machine that was reimaged.",
     "revoke": "Revoke a node's key or a single certificate.",
     "operator": "List, add and remove operators.",
     "log": "Check the signed operator log for forks and gaps.",
@@ -72,15 +62,6 @@ _SECTIONS = {
     "Keys and certificates": ("operator", "revoke", "renew", "issuer", "show-certificate", "log"),
 }
 
-_REPLACED = {
-    "members": "esnode nodes",
-    "rack": "esnode racks RACK",
-    "jobs": "esnode jobs",
-    "remove": "esnode cluster recover",
-    "forget": "esnode cluster recover",
-}
-"""Older commands that still work, each with the command to use instead."""
-
 
 @click.group(
     cls=LazyCommands,
@@ -88,8 +69,6 @@ _REPLACED = {
     summaries=SUMMARIES,
     sections=_SECTIONS,
     advanced=("auto-join", "issuer", "show-certificate", "log"),
-    replaced=_REPLACED,
-    aliases={"ls": "members", "list": "members"},
 )
 def cluster() -> None:
     """Create, inspect and operate a cluster.

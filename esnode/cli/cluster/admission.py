@@ -1,4 +1,4 @@
-"""`esnode cluster approve`, `remove`, `forget` and `revoke`.
+"""`esnode cluster approve` and `revoke`.
 
 Operator records are irreversible, so confirmation prompts include the node's id.
 """
@@ -23,7 +23,6 @@ from esnode.cli.shared.options import (
     with_socket,
     with_yes,
 )
-from esnode.cli.shared.params import folded
 from esnode.cli.shared.plans import ProgressPrinter, apply_plan, print_result
 from esnode.sdk._base.session import Session
 
@@ -111,83 +110,10 @@ def approve(
     apply_plan(session, plan_approval(session, node, invite), as_json=as_json)
 
 
-@click.command()
-@click.argument("node")
-@with_signing_options
-@with_yes
-@click.pass_context
-@exits_on_error
-def remove(
-    ctx: click.Context,
-    node: str,
-    is_sure: bool,
-    as_json: bool,
-    operator_dir: str | None,
-    cluster_name: str | None,
-    socket_path: str | None,
-) -> None:
-    """Remove a failed or departed node from the cluster.
-
-    Its key stays valid, so the node can rejoin with a new invite. For a compromised key, use
-    `revoke`. To also free a dead node's watts and resume its jobs, use `recover`.
-
-    \b
-    esnode cluster remove gpu-09
-    esnode cluster remove 92f6b536 --yes
-    """
-    from esnode.sdk._membership.admission import is_alive, node_label, plan_node_removal
-
-    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    plan = plan_node_removal(session, node)
-    row = plan.node
-    advice = " (prefer `esnode cluster leave` on that node)" if is_alive(row) else ""
-    _show_consequences(session, plan)
-    confirm(
-        f"{node_label(row)} is {row['state']}{advice}. Remove it from the cluster?", is_sure=is_sure
-    )
-    apply_plan(session, plan, as_json=as_json)
-
-
 def _show_consequences(session: Session, plan: "NodePlan") -> None:
     for line in plan.warnings:
         note(f"note: {line}")
     note_abandoned_jobs(session.endpoint, plan.node["id"], plan.node["name"])
-
-
-@click.command()
-@click.argument("name", callback=folded)
-@click.option("--id", "old_id", metavar="ID", help="Id of the old node, if several share the name.")
-@with_signing_options
-@with_yes
-@click.pass_context
-@exits_on_error
-def forget(
-    ctx: click.Context,
-    name: str,
-    old_id: str | None,
-    is_sure: bool,
-    as_json: bool,
-    operator_dir: str | None,
-    cluster_name: str | None,
-    socket_path: str | None,
-) -> None:
-    """Free the name of a machine that was reimaged.
-
-    A reimaged machine generates a new key, so two nodes share its name. This command removes the
-    name from the old node: by default, the one that does not respond.
-
-    \b
-    esnode cluster forget gpu-05
-    esnode cluster forget gpu-05 --id 92f6b536 --yes
-    """
-    from esnode.sdk._membership.admission import node_label, plan_forgetting
-
-    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    plan = plan_forgetting(session, name, old_id)
-    confirm(
-        f"Take the name {name} from {node_label(plan.node)}, {plan.node['state']}?", is_sure=is_sure
-    )
-    apply_plan(session, plan, as_json=as_json)
 
 
 @click.command()

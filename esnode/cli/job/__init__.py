@@ -7,11 +7,10 @@ from esnode.cli.shared.lazy import LazyCommands
 COMMANDS = {
     "submit": "esnode.cli.job.submit:submit",
     "lint": "esnode.cli.job.submit:lint",
-    "list": "esnode.cli.job.views:list_jobs",
-    "status": "esnode.cli.job.views:status",
+    "list": "esnode.cli.listings:list_jobs",
+    "status": "esnode.cli.job.views:show",
     "show": "esnode.cli.job.views:show",
     "explain": "esnode.cli.job.explain:explain",
-    "top": "esnode.cli.job.views:top",
     "logs": "esnode.cli.job.logs:logs",
     "wait": "esnode.cli.job._wait:wait",
     "exec": "esnode.cli.job._exec:exec_in_job",
@@ -32,10 +31,9 @@ SUMMARIES = {
     "submit": "Submit a job. It is persisted before the command returns.",
     "lint": "Validate job files and show their defaults.",
     "list": "List the jobs of this node (alias: ls).",
-    "status": "Show one job, or list the jobs of this node.",
+    "status": "Alias for show.",
     "show": "Show a job's state, resource use and spec.",
     "explain": "Explain a job's placement, or why it is waiting.",
-    "top": "Watch CPU, memory, power and tokens of running jobs.",
     "logs": "Print a job's output from all attempts.",
     "wait": "Wait until jobs end, and exit with their result.",
     "exec": "Run a command or a shell inside your running job.",
@@ -53,19 +51,17 @@ SUMMARIES = {
 """The one-line help of each command, so that listing the commands imports none of them."""
 
 _REPLACED = {
-    "list": "esnode jobs",
-    "top": "esnode jobs --local --watch",
+    "list": "esnode jobs --local",
     "status": "esnode job show",
-    "reclaim": "esnode cluster recover",
 }
-"""Older commands that still work, each with the command to use instead."""
+"""Second names, each with the command that the manual uses."""
 
 
 @click.group(
     cls=LazyCommands,
     places=COMMANDS,
     summaries=SUMMARIES,
-    advanced=("output", "where"),
+    advanced=("output", "where", "reclaim"),
     replaced=_REPLACED,
 )
 def job() -> None:

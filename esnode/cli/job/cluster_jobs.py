@@ -1,56 +1,20 @@
-"""`esnode cluster jobs`. Unresponsive nodes are reported, because their jobs are missing."""
+"""The table of `esnode jobs`."""
 
-import json
 from collections.abc import Sequence
 
-import click
-
 from cluster.base import system
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
-from esnode.cli.shared.text import echo, one_line, table, terminal_width
+from esnode.cli.shared.text import one_line, table, terminal_width
 from esnode.display._queue import position_text, queue_columns, time_left_columns, with_time_left
 from esnode.display.cluster_text import Units
-from esnode.display.jobs import SHORT, _speed_notes, cluster_job_columns, missing_jobs
+from esnode.display.jobs import SHORT, cluster_job_columns
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.readings._job_states import JobState, Phase
 from esnode.readings.schemas._jobs import ListedJobRow
-from esnode.sdk._work.jobs import fetch_cluster_jobs
 
-PATH = "/v1/cluster/jobs"
-SCHEMA = "esnode.cluster_jobs/"
 TIMEOUT_SECONDS = 15.0
 """The agent waits 5 s for its peers, and another request may be ahead of this one."""
 NODE_COLUMN = 2
 _WAITING_SHOWN = 15
-
-
-@click.command()
-@click.option("--all", "-a", "is_all", is_flag=True, help="Include finished jobs.")
-@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_jobs/1).")
-@click.pass_context
-@exits_on_error
-def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
-    """List the jobs of all nodes, including Slurm jobs and GPU pods.
-
-    Works from any node. Nodes that do not respond within 2 s are listed below the table, or under
-    `nodes` with --json.
-
-    \b
-    esnode cluster jobs
-    esnode cluster jobs --all --json | jq -r '.jobs[] | select(.user == "ada") | .id'
-    """
-    endpoint = query_endpoint(ctx)
-    document = fetch_cluster_jobs(endpoint, is_all=is_all, timeout_seconds=TIMEOUT_SECONDS)
-    with parsing_response(endpoint.shown):
-        screen = job_table(document["jobs"])
-        missing = [*missing_jobs(document["nodes"]), *_speed_notes(document["jobs"])]
-    if as_json:
-        echo(json.dumps(document, indent=2))
-    else:
-        empty = "no jobs" if is_all else "no queued or running jobs (--all includes finished jobs)"
-        echo(screen or empty)
-        for line in missing:
-            note(line)
 
 
 def job_table(listed_jobs: Sequence[ListedJobRow], *, is_wide: bool = False) -> str:

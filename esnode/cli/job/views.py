@@ -1,4 +1,4 @@
-"""``esnode job list``, ``show`` and ``top``.
+"""``esnode job show``, and the tables of ``esnode jobs --local``.
 
 Terms:
 
@@ -11,23 +11,20 @@ import json
 import shlex
 import shutil
 import sys
-import time
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.job.client import LIVE_STATES, fetch_job, fetch_jobs
+from esnode.cli.job.client import LIVE_STATES, fetch_job
 from esnode.cli.job.cluster_jobs import TIMEOUT_SECONDS
 from esnode.cli.job.routing import locate_job, with_routing
-from esnode.cli.shared.interrupts import until_interrupted
-from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
+from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import (
     UNKNOWN,
     echo,
-    echo_screen,
     number,
     one_line,
     size,
@@ -67,7 +64,6 @@ if TYPE_CHECKING:
 HEADER = tuple(column.name for column in JOB_COLUMNS)
 RIGHT = (4, 5)
 """Right-aligned columns."""
-TOP_SECONDS = 2.0
 
 
 def _kilojoules(joules: float | None) -> str:
@@ -83,7 +79,7 @@ _USAGE = (
     fields.numeric("TOK/J", "tokens_per_joule", partial(number, digits=2)),
 )
 _CPU = fields.ratio("CPU", "cpu_ratio", write=partial(number, unit="%"))
-_TOP_COLUMNS: tuple[Column[JobSummary], ...] = (*JOB_COLUMNS[:3], _GPUS, _CPU, *_USAGE)
+_RUNNING_COLUMNS: tuple[Column[JobSummary], ...] = (*JOB_COLUMNS[:3], _GPUS, _CPU, *_USAGE)
 _OTHER_COLUMNS: tuple[Column[OtherWorkload], ...] = (
     fields.text("OTHER WORKLOADS", "line"),
     _GPUS,
@@ -92,58 +88,40 @@ _OTHER_COLUMNS: tuple[Column[OtherWorkload], ...] = (
 )
 
 
-@click.command(name="list")
-@click.option("--all", "-a", "is_all", is_flag=True, help="Include finished and migrated jobs.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@with_socket
-@click.pass_context
-@exits_on_error
-def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_json: bool) -> None:
-    """List the queued, running and interrupted jobs of this node.
-
-    Includes the jobs that this node placed on other nodes. `esnode jobs` lists those of all nodes.
-
-    \b
-      esnode job list --all
-    """
-    endpoint = control_endpoint(ctx, socket_path)
-    document = fetch_jobs(endpoint)
-    if as_json:
-        echo(json.dumps(document))
-        return
-    if document["trouble"]:
-        echo(f"esnode: jobs cannot start: {document['trouble']}", err=True)
-    placed = {} if is_all else _placed_elsewhere(endpoint, document)
-    echo(_list_table(document, is_all=is_all, placed=list(placed.values())))
-    for job in document["jobs"]:
-        if job.get("resume_warning"):
-            note(one_line(f"warning: {job['name']}: {job['resume_warning']}"))
-    migrated = [
-        job for job in document["jobs"] if job["phase"] == Phase.GONE and job["id"] not in placed
+def local_notes(document: NodeJobList, *, is_all: bool, placed: Sequence[ClusterJob]) -> list[str]:
+    """Return the lines below the tables: jobs that would start over, and jobs that have left."""
+    jobs = document["jobs"]
+    notes = [
+        one_line(f"warning: {job['name']}: {job['resume_warning']}")
+        for job in jobs
+        if job.get("resume_warning")
     ]
-    if migrated and not is_all and sys.stdout.isatty() and any(map(_is_open, document["jobs"])):
+    listed = {job["id"] for job in placed}
+    migrated = [job for job in jobs if job["phase"] == Phase.GONE and job["id"] not in listed]
+    if migrated and not is_all and sys.stdout.isatty() and any(map(_is_open, jobs)):
         subject = "1 more was" if len(migrated) == 1 else f"{len(migrated)} more were"
-        note(f"{subject} sent to other nodes: `esnode jobs`")
+        notes.append(f"{subject} sent to other nodes: `esnode jobs`")
+    return notes
 
 
-def _placed_elsewhere(endpoint: "AgentEndpoint", document: NodeJobList) -> dict[str, ClusterJob]:
-    """Return, by ID, the unfinished jobs that left this node before their first start."""
+def placed_elsewhere(endpoint: "AgentEndpoint", document: NodeJobList) -> list[ClusterJob]:
+    """Return the unfinished jobs that left this node before their first start."""
     from esnode.client import AgentRefused, AgentUnreachable
 
     left = {
         job["id"] for job in document["jobs"] if job["phase"] == Phase.GONE and not job["attempt"]
     }
     if not left:
-        return {}
+        return []
     try:
         listing = fetch_cluster_jobs(endpoint, is_all=False, timeout_seconds=TIMEOUT_SECONDS)
     except (AgentRefused, AgentUnreachable) as error:
         note(one_line(f"jobs that were placed on other nodes are not listed: {error}"))
-        return {}
-    return {job["id"]: job for job in listing["jobs"] if job["id"] in left}
+        return []
+    return [job for job in listing["jobs"] if job["id"] in left]
 
 
-def _list_table(document: NodeJobList, *, is_all: bool, placed: Sequence[ClusterJob] = ()) -> str:
+def _list_table(document: NodeJobList, *, is_all: bool, placed: Sequence[ClusterJob]) -> str:
     jobs = [job for job in document["jobs"] if is_all or _needs_attention(job)]
     if not jobs and not placed:
         others = len(document["jobs"])
@@ -171,13 +149,15 @@ class LocalJobsScreen:
         self._cpu_samples: dict[str, tuple[float, float]] = {}
         """Each job's CPU seconds at the previous screen, and that screen's Unix time."""
 
-    def render(self, document: NodeJobList, *, is_all: bool) -> str:
+    def render(
+        self, document: NodeJobList, *, is_all: bool, placed: Sequence[ClusterJob] = ()
+    ) -> str:
         """Render the job list, followed by the resource use."""
         error = document["trouble"] and one_line(f"! jobs cannot start: {document['trouble']}")
-        blocks = (error, _list_table(document, is_all=is_all), self.usage(document))
+        blocks = (error, _list_table(document, is_all=is_all, placed=placed), self.usage(document))
         return "\n\n".join(filter(None, blocks))
 
-    def usage(self, document: NodeJobList, *, if_idle: str = "") -> str:
+    def usage(self, document: NodeJobList) -> str:
         """Render the resource use of running jobs, and of GPU workloads that are not jobs."""
         now = unix_seconds()
         before = self._cpu_samples
@@ -188,8 +168,8 @@ class LocalJobsScreen:
         self._cpu_samples = {
             job["id"]: (job["cpu_seconds"], now) for job in jobs if job["cpu_seconds"] is not None
         }
-        columns: tuple[Column[JobSummary], ...] = (*_TOP_COLUMNS, *training_columns(rows))
-        blocks = [lay_out(rows, columns, TableStyle()).text if rows else if_idle]
+        columns: tuple[Column[JobSummary], ...] = (*_RUNNING_COLUMNS, *training_columns(rows))
+        blocks = [lay_out(rows, columns, TableStyle()).text if rows else ""]
         if others := document.get("others"):
             blocks.append(lay_out(others, _OTHER_COLUMNS, TableStyle()).text)
         return "\n\n".join(filter(None, blocks))
@@ -245,52 +225,8 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         note(f"the job {one_line(where)}")
 
 
-@click.command()
-@click.argument("job", required=False)
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@with_routing
-@click.pass_context
-def status(ctx: click.Context, /, job: str | None, **options: Any) -> None:
-    """Show JOB like `job show`, or without JOB list the jobs like `job list`.
-
-    \b
-      esnode job status ticker
-    """
-    if job is None:
-        ctx.invoke(list_jobs, is_all=False, **options)
-    else:
-        ctx.invoke(show, job=job, **options)
-
-
-@click.command()
-@click.option("--once", is_flag=True, help="Print once and exit.")
-@with_socket
-@click.pass_context
-@exits_on_error
-def top(ctx: click.Context, socket_path: str | None, *, once: bool) -> None:
-    """Watch CPU, memory, power, energy and tokens of running jobs. Ctrl-C exits.
-
-    \b
-      esnode job top
-    """
-    endpoint = control_endpoint(ctx, socket_path)
-    with until_interrupted():
-        _top(endpoint, is_live=sys.stdout.isatty() and not once)
-
-
-def _top(endpoint: "AgentEndpoint", *, is_live: bool) -> None:
-    screen = LocalJobsScreen()
-    while True:
-        text = screen.usage(fetch_jobs(endpoint), if_idle="no running jobs")
-        if not is_live:
-            echo(text)
-            return
-        echo_screen(text)
-        time.sleep(TOP_SECONDS)
-
-
 def _needs_attention(job: JobSummary) -> bool:
-    """Whether `job list` shows the job without `--all`."""
+    """Whether `jobs --local` shows the job without `--all`."""
     return _is_open(job) or job["state"] == JobState.INTERRUPTED
 
 

@@ -49,13 +49,12 @@ SUMMARIES = {
 _SECTIONS = {
     "Inspect": ("status", "explain", "capacity"),
     "Set the power": ("budget", "limit", "site", "create", "reconcile"),
-    "Change the rack": ("join", "slot", "margin", "reset"),
+    "Change the rack": ("join", "slot", "margin", "retire", "reset"),
     "On each node": ("gate", "calibrate", "meter"),
 }
 
 _REPLACED = {
     "genesis": "esnode power create",
-    "retire": "esnode cluster recover",
     "cancel": "esnode power slot cancel",
 }
 
@@ -65,7 +64,7 @@ _REPLACED = {
     places=COMMANDS,
     summaries=SUMMARIES,
     sections=_SECTIONS,
-    advanced=("create", "reconcile"),
+    advanced=("create", "reconcile", "retire"),
     replaced=_REPLACED,
 )
 def power() -> None:

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 SAFE_TO_SUGGEST = frozenset({
     "audit", "budget", "cluster", "completion", "config", "control", "demo", "diagnostics",
     "events", "explain", "gate", "help", "history", "issuer", "job", "jobs", "lint", "list", "log",
-    "logs", "margin", "members", "metrics", "migrations", "operator", "plan", "power", "profiles",
-    "rack", "show", "show-certificate", "simulated", "slot", "status", "tail", "top", "verify",
+    "logs", "margin", "metrics", "migrations", "operator", "plan", "power", "profiles",
+    "show", "show-certificate", "simulated", "slot", "status", "tail", "verify",
     "version", "where", "why", "xid",
     "diff", "efficiency", "policy", "schema",
     "agent", "capacity", "init", "invite", "submit", "gpus", "nodes", "racks", "wait", "exec",
@@ -52,7 +52,7 @@ class CommandGroup(click.Group):
         self._aliases = {"ls": "list", **(aliases or {})}
         self._hints = hints or {}
         self.replaced = replaced or {}
-        """Commands that still work but are no longer advertised, each with its replacement."""
+        """Second names, which are not advertised, each with the command that the manual uses."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Remember the whole command line for `invoke`."""
@@ -120,7 +120,7 @@ class CommandGroup(click.Group):
 @click.command("help")
 @click.argument("names", nargs=-1, metavar="[COMMAND]...")
 @click.option(
-    "--all", "-a", "is_all", is_flag=True, help="Also list rarely used and older commands."
+    "--all", "-a", "is_all", is_flag=True, help="Also list rarely used commands and second names."
 )
 @click.pass_context
 def help_command(ctx: click.Context, names: tuple[str, ...], is_all: bool = False) -> None:

@@ -87,6 +87,7 @@ _ADVICE = {
         "sreport": "`esnode report`",
         "pause": "`esnode control pause` for a node's controllers, or `esnode cluster freeze` "
         "to hold all GPUs at fixed limits",
+        "top": "`esnode jobs --watch`, `esnode gpus --watch` or `esnode nodes --watch`",
         "grafana": "`esnode metrics --dashboard`",
         **dict.fromkeys(("sinfo", "members"), "`esnode nodes`"),
         **dict.fromkeys(("up", "start", "serve"), "`esnode agent`"),
@@ -104,7 +105,6 @@ _ADVICE = {
         **dict.fromkeys(("describe", "show"), _DESCRIBE),
         **dict.fromkeys(("drain", "cordon"), _DRAIN),
     },
-    "top": {"nodes": "`esnode nodes --watch`", "pods": "`esnode jobs --watch`"},
     "jobs": {
         "-A": "`esnode jobs`, which lists the jobs of all nodes and users",
         **dict.fromkeys(("-j", "--job", "--name"), "`esnode job show JOB`"),
@@ -133,6 +133,12 @@ _ADVICE = {
     "policy apply": {"--dry-run": "`esnode policy plan FILE`"},
     "cluster": {
         "top": "`esnode gpus --watch`",
+        **dict.fromkeys(("members", "ls", "list"), "`esnode nodes`; `-o wide` adds addresses"),
+        "rack": "`esnode racks RACK`",
+        "jobs": "`esnode jobs`",
+        "remove": "`esnode cluster recover NODE --powered-off` for a dead node, or `esnode cluster "
+        "leave` on a running one",
+        "forget": "`esnode cluster recover NODE --powered-off`, which also frees the node's name",
         "cordon": _DRAIN,
         "uncordon": _UNDRAIN,
     },
@@ -154,6 +160,7 @@ _ADVICE = {
         **dict.fromkeys(("shell", "bash"), f"{_EXEC} in a running job, or {_SHELL}"),
         "pause": _HOLD,
         "start": f"`esnode job resume JOB` for a stopped job, or {_SUBMIT}",
+        "top": "`esnode jobs --local --watch`",
         "stats": f"{_SHOW} or `esnode jobs --watch`",
         "signal": _SIGNAL,
         "rename": "`esnode job submit --name NAME`: a job keeps its name",

@@ -73,7 +73,7 @@ class LazyCommands(CommandGroup):
                 with formatter.section(title):
                     formatter.write_dl(rows)
         if is_all and self.replaced:
-            with formatter.section("Older commands, which still work"):
+            with formatter.section("Second names"):
                 formatter.write_dl([(old, f"Use `{new}`.") for old, new in self.replaced.items()])
         elif omitted:
             formatter.write_paragraph()

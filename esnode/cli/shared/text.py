@@ -37,7 +37,6 @@ __all__ = [
     "echo_colored",
     "echo_document",
     "echo_progress",
-    "echo_screen",
     "fitted",
     "labelled",
     "number",
@@ -102,11 +101,6 @@ def progress_line() -> Iterator[Callable[[str], None]]:
         yield show
     finally:
         show("")
-
-
-def echo_screen(screen: str) -> None:
-    """Clear the terminal and print a screen."""
-    click.echo(f"\x1b[H\x1b[2J{printable(screen)}")
 
 
 def echo_document(document: str) -> None:

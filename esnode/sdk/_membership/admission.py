@@ -1,34 +1,27 @@
-"""Approves, removes and revokes nodes and certificates.
+"""Approves nodes, and revokes nodes and certificates.
 
 Each function validates one `esnode cluster` command against the cluster status, and returns a plan
-that signs a single record for the operator log. *Removing* a node ends its membership, *revoking*
-it invalidates its key, and *forgetting* it frees its name for a reimaged machine.
+that signs a single record for the operator log. *Revoking* a node invalidates its key.
 """
 
 from dataclasses import dataclass
 
-from cluster.base._members import RESPONDING_STATES
-from cluster.base.ids import parse_node_name
 from cluster.identity.operator_records import (
     NOTE_CHARACTERS_MAX,
     CertificateRevoked,
-    NameForgotten,
     NodeApproved,
-    NodeRemoved,
     NodeRevoked,
 )
 from cluster.rack.ledger.domain_config import domain_configs_of
 from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.inventory import read_machines
-from esnode.readings.schemas.cluster import ClusterStatus, MemberStatus
+from esnode.readings.schemas.cluster import MemberStatus
 from esnode.sdk._base.errors import InvalidRequest
 from esnode.sdk._base.nodes import (
     find_node,
     invite_serial_of,
-    named_nodes,
     node_id_of,
     parse_serial,
-    serial_of,
 )
 from esnode.sdk._base.plan import RecordPlan
 from esnode.sdk._base.session import Session
@@ -53,28 +46,6 @@ def plan_approval(session: Session, node: str, invite: str | None) -> RecordPlan
     serial = parse_serial(invite) if invite is not None else invite_serial_of(row)
     statement = NodeApproved(node_id=node_id_of(row), invite_serial=serial)
     return RecordPlan(steps=(f"approve {row['name']}",), statement=statement)
-
-
-def plan_node_removal(session: Session, node: str) -> NodePlan:
-    """Plan the removal of a node, whose key stays valid."""
-    row = find_node(session.status(), node)
-    statement = NodeRemoved(node_id=node_id_of(row), serial=serial_of(row))
-    return NodePlan(
-        steps=(f"remove {node_label(row)}",),
-        warnings=_reserved_power(session, row),
-        statement=statement,
-        node=row,
-    )
-
-
-def plan_forgetting(session: Session, name: str, old_id: str | None) -> NodePlan:
-    """Plan the release of a reimaged machine's name."""
-    requested = parse_node_name(name)
-    row = _find_old_node(session.status(), requested, old_id)
-    statement = NameForgotten(name=requested, node_id=node_id_of(row))
-    return NodePlan(
-        steps=(f"take the name {requested} from {node_label(row)}",), statement=statement, node=row
-    )
 
 
 def plan_node_revocation(session: Session, node: str, reason: str) -> NodePlan:
@@ -116,34 +87,10 @@ def _reserved_power(session: Session, node: MemberStatus) -> tuple[str, ...]:
     return tuple(warnings)
 
 
-def _find_old_node(status: ClusterStatus, name: str, old_id: str | None) -> MemberStatus:
-    """Return the node that should lose a name: the one with `old_id`, or the only dead one."""
-    candidates = named_nodes(status, name)
-    if not candidates:
-        raise InvalidRequest(f"no node is called {name}; `esnode nodes` lists them")
-    if old_id is not None:
-        return find_node({**status, "nodes": candidates}, old_id)
-    silent = [candidate for candidate in candidates if not is_alive(candidate)]
-    if len(candidates) == 1 and not silent:
-        only = str(candidates[0]["id"])
-        raise InvalidRequest(
-            f"{name} is alive, and no other node has that name; confirm with --id {only}"
-        )
-    if len(silent) != 1:
-        listed = "; ".join(f"{candidate['id']} {candidate['state']}" for candidate in candidates)
-        raise InvalidRequest(f"several nodes are named {name}; choose one with --id: {listed}")
-    return silent[0]
-
-
 def _check_note(reason: str) -> None:
 
     if len(reason) > NOTE_CHARACTERS_MAX or not reason.isprintable():
         raise InvalidRequest(f"--note must be one line of at most {NOTE_CHARACTERS_MAX} characters")
-
-
-def is_alive(node: MemberStatus) -> bool:
-    """Whether a node responds."""
-    return node["state"] in RESPONDING_STATES
 
 
 def node_label(node: MemberStatus) -> str:

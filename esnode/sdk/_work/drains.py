@@ -207,7 +207,7 @@ def stopped_job_lines(node_name: str, jobs: list[StoppedJob] | None) -> list[str
     if jobs is None:
         return [
             f"Could not check for stopped jobs, which may be lost if {node_name} is removed; "
-            "run `esnode job list --all` on that node."
+            "run `esnode jobs --local --all` on that node."
         ]
     if not jobs:
         return []
@@ -218,7 +218,7 @@ def stopped_job_lines(node_name: str, jobs: list[StoppedJob] | None) -> list[str
             place = f"stays on {node_name}, with a backup on {job['backup_node']}"
         lines.append(f"job {job['name']} ({job['id'][-8:]}, {job['user']}, {job['state']}) {place}")
     if omitted := jobs[_STOPPED_JOBS_SHOWN:]:
-        lines.append(f"and {len(omitted)} more; see `esnode job list --all` on {node_name}")
+        lines.append(f"and {len(omitted)} more; see `esnode jobs --local --all` on {node_name}")
     if not all(job["backup_node"] for job in jobs):
         lines.append(
             f"A job without a backup survives a reboot, but is LOST if {node_name} is removed or "

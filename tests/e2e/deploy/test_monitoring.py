@@ -127,7 +127,7 @@ def test_a_failed_node_of_another_rack_stays_listed_until_it_is_removed(tmp_path
             target = f"127.0.0.1:{n2.port}"
             wait_until(lambda: others() == [(target, "r02", "alive")], seconds=30, why="listed")
         wait_until(lambda: others() == [(target, "r02", "failed")], seconds=60, why="failed")
-        esnode("n1", "remove", "n2", "--yes")
+        esnode("n1", "recover", "n2", "--powered-off", "--yes")
         wait_until(lambda: others() == [], seconds=30, why="removed")
 
 

@@ -223,3 +223,25 @@ def test_installation_under_umask_027_works_for_other_users(host):
 
     assert "other users cannot run esnode" in host.run(f"chmod 750 {prefix}; {script} upgrade")
     assert not host.succeeds(as_op)
+
+
+@pytest.mark.parametrize(
+    "ending", ["/usr/lib/esnode/service.sh upgrade", "sh debian/postrm abort-upgrade"]
+)
+def test_package_stops_the_agent_and_starts_it_again_only_if_it_ran(host, ending):
+    host.run(f"""
+        tar -C /tmp -xf /tmp/checkout.tar deploy
+        install -D /tmp/deploy/packaging/service.sh /usr/lib/esnode/service.sh
+        cp -r /tmp/deploy/systemd /usr/lib/esnode
+        cp /tmp/deploy/systemd/*.service /tmp/deploy/systemd/*.socket /usr/lib/systemd/system
+        printf '#!/bin/sh\\n{READY_AGENT}\\n' | install /dev/stdin /usr/bin/esnode
+        /usr/lib/esnode/service.sh install
+    """)
+    folder = "cd /tmp/deploy/packaging"
+
+    for state in "active", "inactive":
+        host.run(f"{folder}; cat guard-wrappers.sh stop-agent.sh take-over.sh | sh")
+        assert host.unit("esnode", "ActiveState") == "inactive"
+        host.run(f"{folder}; {ending}")
+        assert host.unit("esnode", "ActiveState") == state
+        host.run("systemctl stop esnode")

@@ -214,7 +214,7 @@ def test_a_budget_cut_takes_watts_from_the_low_priority_job_even_with_slurm_down
     gangs = [slot["gang"] for slot in rack.power(ONE)["currencies"][0]["slots"]]
     assert gangs[0] is None
     assert gangs[1] == gangs[2] is not None
-    table = rack.run("cluster", "jobs")
+    table = rack.run("jobs")
     assert (table.count("\n"), table.count(" Wh"), "\x1b" in table) == (4, 3, False)
     (report,) = json.loads(rack.run("efficiency", "--json"))["jobs"]
     assert (report["id"], report["kind"]) == (low, "slurm")

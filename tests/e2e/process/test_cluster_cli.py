@@ -37,7 +37,7 @@ def test_three_nodes_form_a_cluster_visible_from_each(rack: Rack) -> None:
     document = json.loads(rack.run(third, "status", "--json"))
     assert document["schema"] == "esnode.cluster_status/1"
     assert document["asked"]["name"] == "gpu-03"
-    assert rack.run(second, "members").count(" alive ") == 3
+    assert [node["state"] for node in document["nodes"]] == ["alive"] * 3
 
 
 @pytest.mark.slow
@@ -50,7 +50,7 @@ def test_dead_node_is_reported_and_can_be_removed(rack: Rack) -> None:
     os.kill(second.pid, signal.SIGKILL)
     rack.wait_for(first, gpu_01="alive", gpu_02="failed")
     shown = rack.run(first, "status", code=1)
-    rack.run(first, "remove", "gpu-02", "--yes")
+    rack.run(first, "recover", "gpu-02", "--powered-off", "--yes")
     rack.wait_for(first, gpu_01="alive", gpu_02="removed")
 
     assert "gpu-02: is not responding" in shown
@@ -90,7 +90,7 @@ def test_pending_node_joins_after_approval(rack: Rack) -> None:
 
 
 @pytest.mark.slow
-def test_reimaged_node_reuses_its_name_after_forget(
+def test_reimaged_node_reuses_its_name_after_recovery(
     rack: Rack,
 ) -> None:
     first, second = rack.start("a"), rack.start("b")
@@ -103,7 +103,7 @@ def test_reimaged_node_reuses_its_name_after_forget(
     rack.run(reimaged, "join", "--name", "gpu-02", typed=token)
 
     refused = rack.run(first, "revoke", "gpu-02", "--yes", code=2)
-    rack.run(first, "forget", "gpu-02", "--yes")
+    rack.run(first, "recover", "gpu-02", "--powered-off", "--yes")
 
     assert refused == ""
     wait_until(

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.harness.agents import wait_until
+from tests.support.harness.agents import run_esnode, wait_until
 from tests.support.harness.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
@@ -16,7 +16,11 @@ ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
 
 
 def listed(rack: MovingRack, *words: str, on: str) -> dict[str, Any]:
-    document: dict[str, Any] = json.loads(rack.run("cluster", "jobs", "--json", *words, on=on))
+    document: dict[str, Any] = json.loads(
+        run_esnode(
+            rack.folder, f"--state-dir={rack.state_dir(on)}", "jobs", "--json", *words
+        ).stdout
+    )
     return document
 
 
@@ -47,7 +51,7 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
             seconds=30,
             why="the cached listing expires",
         )
-        output = rack.run("cluster", "jobs", with_stderr=True)
+        output = rack.run("jobs", code=1, with_stderr=True)
 
         assert moved[-8:] in output
         rows = {words[0]: words[1:4] for words in map(str.split, output.splitlines())}

@@ -1,4 +1,4 @@
-"""`esnode nodes`, `gpus`, `jobs`, `top` and `logs`, in a cluster and on a standalone node."""
+"""`esnode nodes`, `gpus`, `jobs` and `logs`, in a cluster and on a standalone node."""
 
 import json
 import signal
@@ -39,7 +39,7 @@ def test_listings_cover_the_cluster_and_name_silent_nodes(tmp_path: Path) -> Non
         assert (row["node_name"], row["speed_ratio"]) == (TWO, 1.0)
         assert row["power_watts"] > 0
         assert THREE in rack.run("nodes")
-        screen = rack.run("top")
+        screen = rack.run("jobs") + rack.run("gpus")
         assert screen.count("counter") == 2
 
         rack.agents[THREE].end(signal.SIGKILL)
@@ -83,7 +83,7 @@ def test_starting_driver_is_not_listed_as_no_gpus(tmp_path: Path) -> None:
         assert "is still starting" in listed.stderr
         assert run("nodes").stdout.splitlines()[1].split()[2] == "-"
         (name,) = json.loads(run("gpus", "--json").stdout)["unreachable"]
-        for words in (("gpus",), ("gpus", name), ("top", "--once")):
+        for words in (("gpus",), ("gpus", name)):
             assert run(*words).stdout.splitlines()[-1] == "no GPUs listed"
         submitted = run("job", "submit", "--gpus", "3", "--", "true")
         assert "not counting GPUs that do not answer" in submitted.stderr

@@ -30,8 +30,8 @@ def test_budget_set_warns_and_a_static_load_covers_the_node(tmp_path):
         preview = rack.run(*budget, "--dry-run", with_stderr=True)
         assert f"! {DISKLESS}: state_dir does not survive a reboot" in preview
 
-        rack.run("cluster", "remove", DISKLESS, "--yes")
         rack.agents[DISKLESS].end()
+        rack.run("cluster", "recover", DISKLESS, "--powered-off", "--yes")
         rack.run(*budget, "--yes", "--wait=0")
         rack.run("power", "slot", "add", "r01", DISKLESS, "--static", "7kW", "--yes")
         rack.state_dir(DISKLESS).unlink()

@@ -40,7 +40,7 @@ def submit_file(rack, name, fields):
 
 
 def cluster_jobs(rack):
-    return {job["name"]: job for job in json.loads(rack.run("cluster", "jobs", "--json"))["jobs"]}
+    return {job["name"]: job for job in rack.agents[ONE].get("/v1/cluster/jobs").json()["jobs"]}
 
 
 @pytest.mark.slow
@@ -67,7 +67,7 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     held = {name: job["state"] for name, job in cluster_jobs(rack).items()}
     assert held == {"counter": "held", "once": "held", "pinned": "held"}
     assert "cluster recover" in rack.run("job", "show", "once", code=3, with_stderr=True)
-    assert "job counter" in rack.run("cluster", "remove", old_id, code=2, with_stderr=True)
+    assert "job counter" in rack.run("cluster", "revoke", old_id, code=2, with_stderr=True)
 
     output = rack.run(*RECOVER, on=THREE, code=1, with_stderr=True)
 
@@ -82,7 +82,7 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     wait_until(lambda: rack.grade(THREE) in ("A", "B"), seconds=60, why="the new node is capped")
     assert json.loads(rack.run("job", "show", "once", "--json"))["result"] == "interrupted"
     assert "did not answer" not in rack.run("cluster", "events", "--since", "1h", with_stderr=True)
-    assert "jobs of" not in rack.run("cluster", "jobs", with_stderr=True)
+    assert "jobs of" not in rack.run("jobs", with_stderr=True)
     listed = {name: job["state"] for name, job in cluster_jobs(rack).items()}
     assert listed == {"counter": "running", "once": "interrupted"}
     again = json.loads(rack.run(*RECOVER, "--json", code=1))

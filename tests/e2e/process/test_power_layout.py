@@ -87,7 +87,7 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
 
         rack.agents.pop("gpu-04").end(signal.SIGKILL)
         retire = "power retire gpu-04 --powered-off"
-        assert "cluster recover gpu-04 --powered-off" in order(rack, "cluster remove gpu-04")
+        assert "cluster recover gpu-04 --powered-off" in order(rack, "cluster revoke gpu-04")
         order(rack, retire)
         order(rack, "power slot remove r01 u04")
         wait_until(lambda: len(domain_id(rack)["slots"]) == 4, seconds=30, why="the slot is gone")

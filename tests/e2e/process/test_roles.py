@@ -107,8 +107,8 @@ class Lab:
         return json.loads(output)["id"]
 
     def _members(self, command):
-        output = self.machine.attempt("root", f"{command} cluster members --json").stdout
-        return json.loads(output)["members"]
+        output = self.machine.attempt("root", f"{command} nodes --json").stdout
+        return json.loads(output)["nodes"]
 
     def wait_for_members(self):
         def are_alive():

@@ -22,6 +22,9 @@ class Machine:
     def run(self, *words: str, typed: str = "", **environment: str | None) -> Result:
         return self._type(("cluster", *words), typed, environment)
 
+    def esnode(self, *words: str) -> Result:
+        return self._type(words, "", {})
+
     def power(self, *words: str, typed: str = "", **environment: str | None) -> Result:
         return self._type(("power", *words), typed, environment)
 

@@ -101,7 +101,7 @@ def test_output_json_works_wherever_json_does():
     ("alias", "command"),
     [
         ("job ls", "job list"),
-        ("cluster ls", "cluster members"),
+        ("job status", "job show"),
         ("cluster operator ls", "cluster operator list"),
         ("job migrate", "migrate"),
     ],
@@ -110,9 +110,9 @@ def test_aliases_have_the_same_help_as_their_commands(alias, command):
     assert run(f"{alias} -h").output.split("\n")[1:] == run(f"{command} -h").output.split("\n")[1:]
 
 
-def test_job_status_shows_one_job_or_lists_all(agent):
+def test_job_status_shows_one_job_and_job_list_lists_all(agent):
     assert json.loads(run("job status Train -o json").stdout)["id"] == JOB["id"]
-    assert json.loads(run("job status -o json").stdout)["jobs"] == [JOB]
+    assert json.loads(run("job list -o json").stdout)["jobs"] == [JOB]
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ GUESSES = {
     "nodes": WORKS,
     "jobs": WORKS,
     "gpus": WORKS,
-    "top": WORKS,
+    "top": "`esnode jobs --watch`",
     "logs big": WORKS,
     "report": WORKS,
     "job submit --time 1:30:00 -- true": WORKS,

@@ -18,10 +18,9 @@ def machine(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     "line",
     [
-        "cluster rack AB",
+        "racks AB",
         "cluster status --node AB",
         "cluster drain AB",
-        "cluster forget AB",
         "cluster operator remove AB",
         "cluster issuer make --rack AB",
         "power status --rack AB",

@@ -15,9 +15,7 @@ from cluster.identity.credentials import load_operator
 from cluster.identity.enrolment import AuthorityKeys
 from cluster.identity.operator_records import (
     CertificateRevoked,
-    NameForgotten,
     NodeApproved,
-    NodeRemoved,
     NodeRevoked,
     OperatorAdded,
     OperatorRecord,
@@ -66,13 +64,6 @@ def agent(machine: Machine) -> Iterator[FakeAgent]:
 
 ORDERS = [
     pytest.param(
-        ("remove", "gpu-09"),
-        NodeRemoved(
-            node_id=NodeId.parse(GONE["id"]), serial=int(GONE["certificate"]["serial"], 16)
-        ),
-        id="remove",
-    ),
-    pytest.param(
         ("revoke", "bbbbbb", "--note", "stolen"),
         NodeRevoked(node_id=NodeId.parse(GONE["id"]), note="stolen"),
         id="revoke-node",
@@ -81,14 +72,6 @@ ORDERS = [
         ("revoke", "--certificate", f"0x{SERIAL[:2]}:{SERIAL[2:].upper()}"),
         CertificateRevoked(serial=int(SERIAL, 16)),
         id="revoke-one",
-    ),
-    pytest.param(
-        ("forget", "gpu-05"), NameForgotten(name="gpu-05", node_id=NodeId.parse(OLD)), id="forget"
-    ),
-    pytest.param(
-        ("forget", "gpu-05", "--id", NEW[:8]),
-        NameForgotten(name="gpu-05", node_id=NodeId.parse(NEW)),
-        id="forget-by-id",
     ),
     pytest.param(
         ("approve", "d" * 32, "--invite", "ff"),
@@ -115,7 +98,7 @@ def test_operator_is_introduced_once_and_commands_are_chained(
     machine: Machine, agent: FakeAgent
 ) -> None:
     machine.run("revoke", "gpu-09", "--yes")
-    machine.run("forget", "gpu-05", "--yes")
+    machine.run("revoke", OLD, "--yes")
 
     records = agent.log().records
     assert [one.record.sequence for one in records] == [1, 2, 3]
@@ -134,12 +117,6 @@ def test_command_is_not_sent_without_confirmation(machine: Machine, agent: FakeA
     assert agent.orders == []
 
 
-def test_removing_a_live_node_warns_first(machine: Machine, agent: FakeAgent) -> None:
-    result = machine.run("remove", "gpu-01")
-
-    assert "gpu-01 (cccccc00, rack r01) is alive (prefer `esnode cluster leave`" in result.output
-
-
 @pytest.mark.parametrize(
     ("words", "lines"),
     [
@@ -148,9 +125,7 @@ def test_removing_a_live_node_warns_first(machine: Machine, agent: FakeAgent) ->
         ),
         pytest.param(("revoke", "aaaaaa"), (OLD, NEW, "ambiguous"), id="prefix"),
         pytest.param(("revoke", "bbbbb"), ("an id prefix needs at least 6 digits",), id="short"),
-        pytest.param(("remove", "gpu-77"), ("no node 'gpu-77'; `esnode nodes`",), id="?"),
-        pytest.param(("forget", "gpu-77"), ("no node is called gpu-77",), id="forget-nobody"),
-        pytest.param(("forget", "gpu-01"), ("gpu-01 is alive, and no other node",), id="forget-it"),
+        pytest.param(("revoke", "gpu-77"), ("no node 'gpu-77'; `esnode nodes`",), id="?"),
         pytest.param(("revoke", "gpu-09", "--certificate", "1"), ("pass either NODE",), id="both"),
         pytest.param(("revoke",), ("pass either NODE",), id="neither"),
         pytest.param(("revoke", "--certificate", "xyz"), ("'xyz' is not a serial",), id="serial"),
@@ -230,10 +205,10 @@ def test_operator_without_authority_key_cannot_revoke_operators(
     serial = f"{load_operator(machine.keys).operator_keys.operator.serial:x}"  # type: ignore[union-attr]  # it has one
     machine.run("revoke", "gpu-09", "--yes")
 
-    removed = machine.run("remove", "gpu-09", *ada)
+    node_revoked = machine.run("revoke", OLD, *ada)
     revoked = machine.run("revoke", "--certificate", serial, *ada)
 
-    assert added.exit_code == removed.exit_code == 0, removed.output
+    assert added.exit_code == node_revoked.exit_code == 0, node_revoked.output
     assert revoked.exit_code == 2
     assert "this command requires the authority key" in revoked.output
     assert sorted(path.name for path in (tmp_path / "ada").iterdir()) == [
@@ -368,7 +343,7 @@ def test_log_command_reports_a_fork_with_exit_code_1(machine: Machine, agent: Fa
     )
     agent.records.append(sign_record(other, authority.signer))
     forked = machine.run("log")
-    next_order = machine.run("forget", "gpu-05", "--yes")
+    next_order = machine.run("revoke", OLD, "--yes")
 
     assert (calm.exit_code, calm.stdout) == (0, "record 1\nrecord 2\n")
     assert forked.exit_code == 1

@@ -1,4 +1,4 @@
-"""Tests `esnode cluster status`, `members`, `rack` and `events` for given responses of an agent."""
+"""Tests `esnode cluster status`, `cluster events` and `racks` for given responses of an agent."""
 
 import json
 from collections.abc import Iterator
@@ -40,7 +40,7 @@ def test_exit_code_reflects_cluster_health(
 
     assert machine.run("status").exit_code == code
     assert machine.run("status", "--json").exit_code == code
-    assert machine.run("members").exit_code == code
+    assert machine.esnode("nodes").exit_code == code
 
 
 def test_piped_status_is_complete_and_uncolored(machine: Machine, agent: FakeAgent) -> None:
@@ -132,7 +132,6 @@ def test_views_option_queries_every_member(machine: Machine, agent: FakeAgent) -
         pytest.param(("status", "--fail-on", "sometimes"), "no condition 'sometimes'", id="fail"),
         pytest.param(("status", "--timeout", "soon"), "'soon' is not a duration", id="timeout"),
         pytest.param(("status", "--watch", "often"), "'often' is not a duration", id="watch"),
-        pytest.param(("rack", "R 1"), "try 'r-1'", id="rack"),
     ],
 )
 def test_usage_error_is_one_line_with_exit_code_2(
@@ -145,40 +144,48 @@ def test_usage_error_is_one_line_with_exit_code_2(
     assert len(result.output.splitlines()) == 1
 
 
-EVERY_READER = [("status",), ("members",), ("rack", "r01"), ("events",), ("log",)]
+def test_invalid_rack_name_is_one_line_with_exit_code_2(machine: Machine, agent: FakeAgent) -> None:
+    result = machine.esnode("racks", "R 1")
+
+    assert result.exit_code == 2
+    (line,) = result.output.splitlines()
+    assert "try 'r-1'" in line
 
 
-@pytest.mark.parametrize("words", EVERY_READER, ids=lambda words: words[0])
+EVERY_READER = [("cluster", "status"), ("racks", "r01"), ("cluster", "events"), ("cluster", "log")]
+
+
+@pytest.mark.parametrize("words", EVERY_READER, ids=" ".join)
 def test_agent_without_a_cluster_gives_exit_code_2_and_its_message(
     machine: Machine, agent: FakeAgent, words: tuple[str, ...]
 ) -> None:
     for path in ("cluster", "racks/r01", "cluster/events", "cluster/operator-log"):
         agent.answers[f"/v1/{path}"] = NO_CLUSTER
 
-    result = machine.run(*words)
+    result = machine.esnode(*words)
 
     assert result.exit_code == 2
     assert result.output == "esnode: this agent is in no cluster; `esnode cluster join`\n"
 
 
-@pytest.mark.parametrize("words", EVERY_READER, ids=lambda words: words[0])
+@pytest.mark.parametrize("words", EVERY_READER, ids=" ".join)
 def test_older_agent_gives_exit_code_3_and_upgrade_advice(
     machine: Machine, agent: FakeAgent, words: tuple[str, ...]
 ) -> None:
     agent.answers.clear()
 
-    result = machine.run(*words)
+    result = machine.esnode(*words)
 
     assert result.exit_code == 3
     assert "the agent is too old for this command: update it" in result.output
     assert len(result.output.splitlines()) == 1
 
 
-@pytest.mark.parametrize("words", EVERY_READER, ids=lambda words: words[0])
+@pytest.mark.parametrize("words", EVERY_READER, ids=" ".join)
 def test_without_an_agent_readers_end_with_exit_code_3(
     machine: Machine, words: tuple[str, ...]
 ) -> None:
-    result = machine.run(*words)
+    result = machine.esnode(*words)
 
     assert result.exit_code == 3
     assert result.output.startswith("esnode: no agent answers at http://127.0.0.1:9 (")
@@ -208,11 +215,11 @@ def test_invalid_document_gives_one_line_error(
 @pytest.mark.parametrize(
     ("words", "path", "schema"),
     [
-        pytest.param(("members",), "cluster", "cluster_status", id="members"),
-        pytest.param(("rack", "r01"), "racks/r01", "rack_status", id="rack"),
-        pytest.param(("events",), "cluster/events", "cluster_events", id="events"),
-        pytest.param(("jobs",), "cluster/jobs", "cluster_jobs", id="jobs"),
-        pytest.param(("log",), "cluster/operator-log", "operator_log", id="log"),
+        pytest.param(("cluster", "status"), "cluster", "cluster_status", id="status"),
+        pytest.param(("racks", "r01"), "racks/r01", "rack_status", id="rack"),
+        pytest.param(("cluster", "events"), "cluster/events", "cluster_events", id="events"),
+        pytest.param(("jobs",), "cluster/jobs?standalone=1", "cluster_jobs", id="jobs"),
+        pytest.param(("cluster", "log"), "cluster/operator-log", "operator_log", id="log"),
     ],
 )
 def test_incomplete_response_gives_one_line_error(
@@ -220,23 +227,11 @@ def test_incomplete_response_gives_one_line_error(
 ) -> None:
     agent.answers[f"/v1/{path}"] = (200, {"schema": f"esnode.{schema}/1"})
 
-    result = machine.run(*words)
+    result = machine.esnode(*words)
 
     assert result.exit_code == 3
     assert result.output.endswith("; the agent may run another version\n")
     assert len(result.output.splitlines()) == 1
-
-
-def test_members_are_sorted_by_rack_and_name(machine: Machine, agent: FakeAgent) -> None:
-    document = status_document(node("b", rack="r02"), node("c"), node("a", rack="r02"))
-    agent.answers["/v1/cluster"] = (200, document)
-
-    shown = json.loads(machine.run("members", "--json").stdout)
-    text = machine.run("members").stdout
-
-    assert shown["schema"] == "esnode.cluster_members/1"
-    assert [one["name"] for one in shown["members"]] == ["c", "a", "b"]
-    assert [line.split()[0] for line in text.splitlines()] == ["NODE", "c", "a", "b"]
 
 
 def test_a_rack_is_shown_with_its_nodes(machine: Machine, agent: FakeAgent) -> None:
@@ -249,8 +244,8 @@ def test_a_rack_is_shown_with_its_nodes(machine: Machine, agent: FakeAgent) -> N
     agent.answers["/v1/racks/r02"] = (200, document)
     agent.answers["/v1/racks/r77"] = (404, {"error": "no rack r77 here", "code": "no-rack"})
 
-    shown = machine.run("rack", "r02", "--filter", "state=failed")
-    missing = machine.run("rack", "r77")
+    shown = machine.esnode("racks", "r02", "--filter", "state=failed")
+    missing = machine.esnode("racks", "r77")
 
     assert shown.exit_code == 1
     assert [line.split()[0] for line in shown.stdout.splitlines() if line] == [

@@ -1,4 +1,4 @@
-"""Tests the output of `esnode cluster jobs` for given responses of an agent."""
+"""Tests the output of `esnode jobs` for given responses of an agent."""
 
 import json
 import time
@@ -49,11 +49,11 @@ def test_jobs_list_shows_nodes_and_names_unreachable_ones(
 ) -> None:
     jobs = [job("train", "n1", "needs 2 GPUs"), job("serve", "gpu-02")]
     silent = message("n3", "no answer within 2 s", None)
-    agent.answers["/v1/cluster/jobs"] = answer(
+    agent.answers["/v1/cluster/jobs?standalone=1"] = answer(
         jobs, message("n1"), message("gpu-02", "", 12), silent
     )
 
-    done = machine.run("jobs")
+    done = machine.esnode("jobs")
 
     assert done.stdout.splitlines() == [
         "JOB       NAME   NODE    STATE   USER  PRIO  GPUS  AGE  REASON",
@@ -64,15 +64,17 @@ def test_jobs_list_shows_nodes_and_names_unreachable_ones(
         "gpu-02 has 12 more: run `esnode jobs --local` on that node",
         "jobs of n3 are not listed: no answer within 2 s",
     ]
-    assert done.exit_code == 0
+    assert done.exit_code == 1
 
 
 def test_the_json_is_the_agents_document(machine: Machine, agent: FakeAgent) -> None:
-    agent.answers["/v1/cluster/jobs?all=1"] = answer([job("train", "n1")], message("n1"))
+    agent.answers["/v1/cluster/jobs?standalone=1&all=1"] = answer(
+        [job("train", "n1")], message("n1")
+    )
 
-    done = machine.run("jobs", "--all", "--json")
+    done = machine.esnode("jobs", "--all", "--json")
 
-    assert json.loads(done.stdout) == agent.answers["/v1/cluster/jobs?all=1"][1]  # type: ignore[index]
+    assert json.loads(done.stdout) == agent.answers["/v1/cluster/jobs?standalone=1&all=1"][1]  # type: ignore[index]
 
 
 def test_a_pods_id_and_usage_fit_80_columns(monkeypatch):

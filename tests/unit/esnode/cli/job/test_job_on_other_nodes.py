@@ -13,8 +13,8 @@ from click.testing import CliRunner, Result
 from cluster.rack.migration.source import RESERVE_SECONDS
 from esnode import client
 from esnode.api.jobs import REFUSED
-from esnode.cli import cli
-from esnode.cli.job import _wait, migrate, submit, views
+from esnode.cli import cli, listings
+from esnode.cli.job import _wait, migrate, submit
 from esnode.client import AgentEndpoint
 from esnode.federation.cluster_peers import RPC_TIMEOUT_SECONDS
 from esnode.runtime.clock import unix_seconds
@@ -291,7 +291,7 @@ def interrupt(_: float) -> None:
     "order",
     [
         pytest.param(("job", "logs", "-f", "counter"), id="logs"),
-        pytest.param(("job", "top"), id="top"),
+        pytest.param(("jobs", "--local", "--watch"), id="jobs"),
         pytest.param(("audit", "tail", "--follow"), id="audit"),
     ],
 )
@@ -299,7 +299,7 @@ def test_interrupted_follow_exits_zero(
     agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, order: tuple[str, ...]
 ) -> None:
     monkeypatch.setattr(time, "sleep", interrupt)
-    monkeypatch.setattr(views, "fetch_jobs", lambda _: interrupt(0))
+    monkeypatch.setattr(listings, "fetch_jobs", lambda _: interrupt(0))
     piece = {"text": "1\n", "cursor": "c", "is_more": False, "has_gap": False, "is_live": True}
     piece["phase"] = "running"
     agent.answers[f"/v1/jobs/{JOB}/logs?tail=65536"] = (

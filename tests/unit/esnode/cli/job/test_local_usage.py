@@ -1,4 +1,4 @@
-"""The tables of `esnode job top`."""
+"""The tables of resource use in `esnode jobs --local`."""
 
 from esnode.cli.job import views
 
@@ -12,14 +12,13 @@ JOB = USAGE | {
 }  # fmt: skip
 
 
-def test_top_shows_jobs_and_other_workloads(monkeypatch, capsys):
+def test_usage_shows_jobs_and_other_workloads(monkeypatch):
     document = {"jobs": [JOB], "others": [USAGE | {"line": "slurm 812", "pids": [7, 8]}]}
-    monkeypatch.setattr(views, "fetch_jobs", lambda endpoint: document)
     monkeypatch.setattr(views, "unix_seconds", lambda: 100.0)
 
-    views._top(None, is_live=False)
+    text = views.LocalJobsScreen().usage(document)
 
-    assert capsys.readouterr().out.splitlines() == [
+    assert text.splitlines() == [
         "JOB       NAME   STATE    GPUS  CPU   MEMORY    WATTS  ENERGY  TOKENS  TOK/J",
         "abcd1234  train  running     1  50%  1.0 GiB  1,234 W  4.5 kJ       -   0.50",
         "",
