@@ -236,8 +236,7 @@ are just as stable.
 
     esnode cluster events --json | jq '.events[] | select(.code == "throttle-changed")'
 
-Agents before 0.4.0 send no codes with events and causes. A newer agent adds them to the timeline
-when it merges such an agent's events, or reads stored ones.
+Events that a release before 0.4.0 stored have no codes. The agent adds them on reading.
 """
 
 JOB_HEAD = """\

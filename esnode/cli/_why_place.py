@@ -58,7 +58,7 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
     elif rack is not None:
         nodes = [node for node in cluster["nodes"] if node["rack"] == name]
         kind = "rack"
-        sentences = [f"See `esnode power status {name}`."]  # an older agent has no verdict
+        sentences = [f"See `esnode power status {name}`."]  # not every rack has a verdict
         if "verdict" in rack:
             verdict, *details = verdict_lines(rack["verdict"])
             sentences = [

@@ -41,11 +41,11 @@ from esnode.readings._job_states import UNSUCCESSFUL_JOB_STATES, JobState, Phase
 from esnode.readings._routes.control import AUDIT_ENTRIES, CONTROL_STATUS
 from esnode.readings._routes.jobs import JOB_AUDIT
 from esnode.readings.codes import ReasonCode
-from esnode.readings.older_agents import _is_fallback, cause_code, has_own_limit
 from esnode.readings.schemas._aiops import NodeIncident
 from esnode.readings.schemas._control import ControlDecision, ControlPause
 from esnode.readings.schemas._jobs import ClusterJob, JobPowerCap, ListedJobRow, SlowestJobGpu
 from esnode.readings.schemas._report import ReportRow, UsageReport
+from esnode.readings.uncoded_text import cause_code
 from esnode.sdk._work.job_search import held_jobs
 from esnode.sdk._work.jobs import fetch_cluster_jobs, user_of
 from esnode.workloads._model.references import refers_to
@@ -243,7 +243,7 @@ def _print_speed(now: _CurrentDecisions, before: "list[AuditEntry]", advice: str
 
     `before` holds the subject's past audit entries.
     """
-    is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
+    is_self_limited = any(job.get("has_own_limit") for job in now.listed_jobs) or any(
         entry.fields.get("own_limit_watts") for entry in before
     )
     limits = "Other power limits" if is_self_limited else "Power limits"
@@ -351,7 +351,7 @@ def _with_listing(
         listing = fetch_cluster_jobs(
             endpoint, is_all=now.has_ended, timeout_seconds=TIMEOUT_SECONDS, may_be_standalone=True
         )
-    except (AgentRefused, AgentUnreachable):  # an older agent, or one that runs no jobs
+    except (AgentRefused, AgentUnreachable):  # an agent that runs no jobs
         return now
 
     jobs = [job for job in listing["jobs"] if job["id"] in (now.job_ids or (what,))]
@@ -379,7 +379,7 @@ def _needs_reason(job: ClusterJob) -> bool:
     return (
         job["phase"] in (Phase.QUEUED, JobState.HELD)
         or job["state"] in UNSUCCESSFUL_JOB_STATES
-        or has_own_limit(job)
+        or bool(job.get("has_own_limit"))
         or (job["state"] == JobState.SUCCEEDED and bool(job.get("oom_warning")))
     )
 
@@ -404,7 +404,6 @@ def _job_line(job: ClusterJob) -> str:
     state = "is queued" if job["phase"] == Phase.QUEUED else f"is {job['state']}"
     if (speed := job.get("speed_ratio")) is not None:
         basis = "measured" if job.get("is_speed_measured") else "estimated"
-        # Older agents, which lack the flag, count the job's own limit as a slowdown.
         full = "the speed that it asked for" if job.get("has_own_limit") else "its full speed"
         state = f"runs at {speed:.0%} of {full} ({basis})"
     return one_line(f"{job['name']} {state}: {job['why'] or 'not evaluated by the scheduler yet'}")
@@ -429,7 +428,7 @@ def _with_present_advice(incident: NodeIncident, cap: JobPowerCap | None) -> Nod
     if cap is None:
         return incident
     # A throttle comes last, because it ends by itself and a limit does not.
-    if _is_fallback(cap):
+    if cap.get("is_fallback"):
         advice = _FEED_FIRST
     elif cap.get("limit"):
         advice = _LIMIT_FIRST
@@ -496,7 +495,7 @@ def _latency_line(row: ReportRow) -> str:
 def _without_superseded(incidents: list[NodeIncident]) -> list[NodeIncident]:
     """Sort oldest first, and end an ongoing incident where a newer one has the same cause.
 
-    Older agents, and the previous node of a migrated job, may report both as ongoing.
+    The previous node of a migrated job may report both as ongoing.
     """
     ordered = sorted(
         (incident.copy() for incident in incidents), key=lambda incident: incident["timestamp_ms"]

@@ -114,13 +114,11 @@ class _Session:
         self._outbox: SimpleQueue[_Message | None] = SimpleQueue()
         self._greeting: SimpleQueue[_Message | None] = SimpleQueue()
         self._inboxes = {0: self._greeting}
-        """By request ID, oldest first. None is queued when the connection ends."""
+        """By request ID. None is queued when the connection ends."""
         self._numbers = itertools.count(1)
         self._lock = threading.Lock()
         self._closing_lock = threading.Lock()
         self._start_error: Exception | None = None
-        self._is_legacy = False
-        """Whether the relay is of version 0.3, which knows no request IDs."""
         self.is_ended = False
         self._threads = [
             threading.Thread(target=loop, daemon=True) for loop in (self._read, self._write)
@@ -143,10 +141,9 @@ class _Session:
             raise
         if reply is None:
             raise self.close()
-        self._is_legacy = "hello" not in reply
-        if self._is_legacy and socket_path is not None:
+        if "hello" not in reply:
             self.close()
-            raise self._too_old("a socket path in the URL")
+            raise AgentRefused(f"esnode on {self._name} is too old for --socket; upgrade it")
 
     def request(self, arguments: _Message) -> _Message:
         _, inbox = self._send(arguments)
@@ -203,14 +200,12 @@ class _Session:
                 inbox.put(None)
 
     def _send(self, arguments: _Message) -> "tuple[int, SimpleQueue[_Message | None]]":
-        if self._is_legacy and "call" in arguments:
-            raise self._too_old("this command")
         inbox: SimpleQueue[_Message | None] = SimpleQueue()
         with self._lock:
             if not self.is_ended:
                 number = next(self._numbers)
                 self._inboxes[number] = inbox
-                self._outbox.put(arguments if self._is_legacy else {"id": number, **arguments})
+                self._outbox.put({"id": number, **arguments})
                 return number, inbox
         raise self._lost()
 
@@ -234,9 +229,6 @@ class _Session:
         detail = f" ({cause})" if cause else ""
         return ConnectionFailed(f"lost the connection to {self._name}{detail}{suffix}")
 
-    def _too_old(self, purpose: str) -> AgentRefused:
-        return AgentRefused(f"esnode on {self._name} is too old for {purpose}; upgrade it")
-
     def _write(self) -> None:
         with suppress(OSError), self._channel.sink as sink:
             while (message := self._outbox.get()) is not None:
@@ -256,8 +248,7 @@ class _Session:
 
     def _deliver(self, reply: _Message) -> None:
         with self._lock:
-            # A reply without an ID answers the oldest request.
-            number = reply.get("id", next(iter(self._inboxes), -1))
+            number = reply.get("id", 0)  # only the reply to the greeting has none
             if (inbox := self._inboxes.get(number)) is not None:
                 if "event" not in reply:
                     del self._inboxes[number]

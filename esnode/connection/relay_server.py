@@ -9,8 +9,7 @@
 | `{"id", "call": "ping"}` | `{"id", "document": {}}` |
 | `{"cancel": ID}` | None. Ends a `follow` |
 
-A failure is `{"id", "error", "line", "fields"}`. Requests with an ID run concurrently. Version 0.3
-knows only `document` requests, without `id` and `call`, and answers them in order.
+A failure is `{"id", "error", "line", "fields"}`. Requests run concurrently.
 """
 
 import json
@@ -44,7 +43,7 @@ def serve(
 
 
 class _Server:
-    """Executes the requests of one client, each that has an ID in a thread of its own."""
+    """Executes the requests of one client, each in a thread of its own."""
 
     def __init__(self, sink: IO[bytes], locate: Callable[[str | None], AgentEndpoint]) -> None:
         self._sink: IO[bytes] | None = sink
@@ -67,13 +66,11 @@ class _Server:
                 self._send({"hello": PROTOCOL}, prefix=b"\n")
             elif "cancel" in request:
                 self._active.discard(request["cancel"])
-            elif "id" in request:
+            else:
                 number = request.pop("id")
                 self._active.add(number)
                 threading.Thread(target=self._answer, args=(number, request), daemon=True).start()
-            else:
-                self._send(self._result(0, request))
-        except (ValueError, TypeError, RecursionError) as error:
+        except (ValueError, TypeError, KeyError, RecursionError) as error:
             self._send(_invalid(error))
 
     def _answer(self, number: int, request: dict[str, Any]) -> None:

@@ -11,11 +11,10 @@ from typing import NamedTuple
 
 from cluster.base import system
 from esnode._fetch import fetch
-from esnode.client import AgentEndpoint, AgentRefused
+from esnode.client import AgentEndpoint
 from esnode.config.edit import set_keys
 from esnode.console.backend import ActionFailed, Backend
 from esnode.readings._routes import node as node_routes
-from esnode.readings.schemas._agent import AgentSettings
 
 _CREDENTIALS = struct.Struct("iII")
 """The layout of `struct ucred`: pid, uid and gid."""
@@ -45,9 +44,7 @@ class SwitchPlan(NamedTuple):
             self.file.chmod(0o644)  # the agent runs as another user
         os.kill(pid, signal.SIGHUP)
         for _ in range(_RELOAD_POLLS):
-            settings = _settings(self.control)
-            if settings is None:
-                return f"Saved to {self.file}, and the agent was told to reload."
+            settings = fetch(self.control, node_routes.SETTINGS)
             if all(settings["switches"][key]["value"] == on for key, on in self.changes.items()):
                 return f"Applied, and saved to {self.file}."
             time.sleep(0.1)
@@ -62,11 +59,7 @@ def plan_switches(backend: Backend, changes: Mapping[str, bool]) -> SwitchPlan:
     if not system.IS_LINUX:
         raise ActionFailed(f"{system.needs_linux('Switching profiles')}; use `esnode config set`.")
     _agent_pid(control)
-    settings = _settings(control)
-    if settings is None:
-        if backend.config_file is None:
-            raise ActionFailed("This agent does not report its configuration file; pass --config.")
-        return SwitchPlan(control, backend.config_file, changes)
+    settings = fetch(control, node_routes.SETTINGS)
     for key, value in changes.items():
         switch = settings["switches"][key]
         if switch["value"] != value and switch["source"] not in ("default", "file"):
@@ -75,16 +68,6 @@ def plan_switches(backend: Backend, changes: Mapping[str, bool]) -> SwitchPlan:
                 "configuration file. Change it there and restart the agent."
             )
     return SwitchPlan(control, Path(settings["file"] or ""), changes)
-
-
-def _settings(control: AgentEndpoint) -> AgentSettings | None:
-    """Return the agent's settings; None from an older agent."""
-    try:
-        return fetch(control, node_routes.SETTINGS)
-    except AgentRefused as error:
-        if error.status != 404:
-            raise
-        return None
 
 
 def _agent_pid(control: AgentEndpoint) -> int:

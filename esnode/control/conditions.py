@@ -180,8 +180,7 @@ class ConditionMonitor:
             domain = None
             if kind == ConditionKind.RACK_OVER_BUDGET and (node := self.peers.own()):
                 domain = rack_domain_id(node.rack)
-                # Agents before 0.4.0 merge the reports of a rack's nodes by this prefix.
-                text = f"{domain}: {'overload began: ' if kind in active else ''}{text}"
+                text = f"{domain}: {text}"
             self.emit(EventMessage(text, code, domain))
 
     def poll(self) -> NodeConditions:

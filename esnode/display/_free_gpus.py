@@ -33,7 +33,7 @@ def counts_text(gpus: Mapping[str, int | None], users: str = "", *, with_free: b
     coverage = ""
     if is_partial_sum(gpus):
         coverage = f"; {count(gpus['known_count'])}/{count(gpus.get('node_count'))} nodes reporting"
-    if figure(gpus.get("free")) is None:  # an agent before 0.8.0 reports only the load
+    if figure(gpus.get("free")) is None:  # a node has not reported which GPUs are free
         loads = (f"{count(gpus.get(name))} {name}" for name in ("busy", "idle", "unhealthy"))
         return ", ".join(loads) + coverage
     parts = [f"{count(gpus['free'])} free"] if with_free else []

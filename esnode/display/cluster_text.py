@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from esnode.display.text import UNKNOWN, one_line
-from esnode.readings.older_agents import _partial_counts
 
 if TYPE_CHECKING:
     from esnode.readings.schemas.cluster import Quantity
@@ -56,7 +55,7 @@ def cell_text(value: object) -> str:
 
 
 def find(document: object, *path: str) -> Any:
-    """Return a nested value, or None if it is missing, as with older agents."""
+    """Return a nested value, or None if it is missing."""
     for name in path:
         if not isinstance(document, (dict, Mapping)):  # testing for dict is much faster
             return None
@@ -78,8 +77,7 @@ def whole_figure(given: object) -> float | None:
 
 def _partial_count(total: "Quantity") -> str:
     """Return ``2/3`` for a total over two of three nodes; empty for a complete one."""
-    counts = _partial_counts(total)
-    return f"{counts[0]}/{counts[1]}" if counts else ""
+    return f"{total['known_count']}/{total['node_count']}" if "known_count" in total else ""
 
 
 def quantity(given: object, write: Callable[[float], str], *, is_last_known: bool = False) -> str:

@@ -4,7 +4,7 @@ A row is one node or rack of the cluster status. The helpers build a `Column` fr
 that leads to its value in the row. A column's `keeps` is its priority on a narrow screen.
 
 A rack's *verdict* sums up whether its budget is enforced (its *protection*), and how much the
-budget slows its jobs. Older agents send no verdict, only the totals under `power`.
+budget slows its jobs. A rack without a verdict has only the totals under `power`.
 """
 
 from collections.abc import Callable, Mapping
@@ -148,7 +148,7 @@ def _watts_text(value: float, units: Units) -> str:
 
 
 def _rack_watts(name: str, key: str, verdict_key: str, **options: Any) -> Column[RackStatus]:
-    """A column of a rack's watts: those of its verdict, or the totals of an older agent."""
+    """A column of a rack's watts: those of its verdict, or else its totals."""
     column = _watts(name, "watts", **options)
 
     def narrowed(row: RackStatus) -> Row:

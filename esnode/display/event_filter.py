@@ -8,8 +8,8 @@ outcome, unless the user asks for the steps.
 from collections.abc import Iterable
 
 from esnode.readings.codes import EventCode
-from esnode.readings.older_agents import event_code
 from esnode.readings.schemas.events import ClusterEvent
+from esnode.readings.uncoded_text import event_code
 
 EVENT_TYPES = (
     "alarm", "control", "equivocation", "gpu", "heat", "job", "member", "migration", "operator",

@@ -2,8 +2,8 @@
 
 from esnode.display.cluster_text import cell_text
 from esnode.display.text import UNKNOWN
-from esnode.readings.older_agents import job_step
 from esnode.readings.schemas.events import ClusterEvent
+from esnode.readings.uncoded_text import job_step
 
 _CAUSES = {
     "ThermalThrottling": "thermal throttling",

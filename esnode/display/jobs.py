@@ -85,8 +85,7 @@ _USAGE = (
 def cluster_job_columns(jobs: Sequence[AnyJob]) -> tuple[Column[AnyJob], ...]:
     """Return the columns of a cluster's jobs. Slurm jobs and pods add their usage."""
     job_id, name, *details, reason = JOB_COLUMNS
-    if any("power_watts" in job for job in jobs):  # agents before 0.3.0 report neither
-        details += _POWER
+    details += _POWER
     if any(job.get("unused_seconds") for job in jobs):
         details.append(_UNUSED)
     details += training_columns(jobs)

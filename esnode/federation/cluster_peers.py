@@ -31,6 +31,7 @@ from cluster.transport.connection import StreamFailed, StreamRefused
 from cluster.transport.tls import node_id_of
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.federation.service import UNAVAILABLE, ClusterService, NotInCluster
+from esnode.readings.releases import OLDEST_SUPPORTED_VERSION, is_unsupported
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
@@ -313,7 +314,17 @@ def _peer_node(
         has_left=status in (MemberState.LEFT, MemberState.REMOVED),
         is_replaced=not is_live and (identity.name, identity.node_id) in roster.log.forgotten,
         has_expired=_has_expired(cluster, roster.identity_of(identity.node_id)),
+        why_unsupported=_why_unsupported(cluster, host, member),
     )
+
+
+def _why_unsupported(cluster: ClusterService, host: "ClusterHost", member: "Member") -> str:
+    if not is_unsupported(cluster.release_of(member.identity.node_id)):
+        return ""
+    # Another rack gossips only which versions it has, so its oldest one counts for every node.
+    is_in_own_rack = member.identity.rack == host.keys.identity.rack
+    agent = "its agent" if is_in_own_rack else "an agent in its rack"
+    return f"{agent} is older than {OLDEST_SUPPORTED_VERSION}; upgrade that agent"
 
 
 def _free_gpus_by_rack(host: "ClusterHost") -> dict[RackId, int]:

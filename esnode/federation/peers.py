@@ -48,6 +48,8 @@ class PeerNode:
     """The serial number of the node's certificate; set only by `ClusterPeers.roster`."""
     has_expired: bool = False
     """The node's certificate has expired, by this node's clock, and the cluster has an issuer."""
+    why_unsupported: str = ""
+    """Set if the node counts as running a release that is too old to be sent jobs."""
 
 
 class MigrationPeers(Protocol):

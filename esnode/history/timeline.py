@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.base._members import SILENT_STATES
 from esnode.federation.events import CLEAN_STOP_SECONDS
-from esnode.readings.older_agents import decode_event
+from esnode.readings.uncoded_text import decode_event
 from esnode.runtime.documents import Document
 from esnode.workloads._model.references import refers_to
 
@@ -40,14 +40,14 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
     """The subject's previous state, if the event is a change of state; `after` is the new one."""
     after: str | None = None
     step: str | None = None
-    """What happened to the job; None for other events, and in those of older agents."""
+    """What happened to the job; None for other events, and in those stored without it."""
     reason: str = ""
     jobs: tuple[str, ...] = ()
     """IDs and names of the affected jobs."""
     record: str | None = None
     """Identifies the record of an operator event."""
     code: str = ""
-    """An `EventCode`; empty in the events of older agents until they are merged."""
+    """An `EventCode`; empty in events that were stored without one, until they are merged."""
     rack_change: str | None = None
     """Identifies a change that every node of a rack reports."""
 
@@ -127,7 +127,7 @@ def _time_order(report: tuple[Event, str]) -> tuple[float, int]:
 
 
 def _with_code(event: Event) -> Event:
-    """Derive the code of an event that an older agent stored without one."""
+    """Derive the code of an event that an earlier release stored without one."""
     if event.code:
         return event
     code, rack_change = decode_event(msgspec.structs.asdict(event))

@@ -1,7 +1,7 @@
 """Stable codes that accompany messages. Programs branch on these, and never on a message's wording.
 
 A value is never renamed or reused. Documents carry codes as plain strings, because a newer agent
-can send one that is unknown here. `older_agents` derives codes for agents that send none.
+can send one that is unknown here. `uncoded_text` derives codes for records that have none.
 """
 
 from enum import StrEnum

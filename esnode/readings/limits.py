@@ -7,7 +7,7 @@ import math
 from typing import Literal
 
 from cluster.base.structs import dataclass
-from esnode.readings.older_agents import is_write_result_unknown
+from esnode.readings.uncoded_text import is_write_result_unknown
 
 Kind = Literal["gpu", "cpu"]
 

@@ -13,7 +13,7 @@ from esnode.client import AgentEndpoint, fetch_status, request_document
 from esnode.inputs.names import fold_name
 from esnode.readings._routes.cluster import CLUSTER_EVENTS, CLUSTER_STATUS
 from esnode.readings._routes.jobs import CLUSTER_JOBS
-from esnode.readings.older_agents import event_code
+from esnode.readings.uncoded_text import event_code
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._base.context import read_power, read_rack_power
 from esnode.sdk._base.errors import InvalidRequest, Rejected, translated

@@ -1,6 +1,6 @@
 """The source branches on error codes, and never on the wording of its own messages.
 
-The one exception is `esnode.readings.older_agents`.
+The one exception is `esnode.readings.uncoded_text`.
 """
 
 import ast
@@ -10,7 +10,7 @@ import pytest
 
 from tests.architecture.source_files import files, name_of, tree_of
 
-DECODER = "esnode/readings/older_agents.py"
+DECODER = "esnode/readings/uncoded_text.py"
 FOREIGN_TEXT = (
     "esnode/cli/bundle/", "esnode/cli/checks.py", "esnode/cli/xid.py", "esnode/connection/ssh.py",
     "esnode/drivers/ipmi", "esnode/inputs/", "esnode/overview/logs.py", "esnode/policy/parser.py",

@@ -1,11 +1,8 @@
-"""A training job that was saved under release 0.10.0 resumes under this version, and
-the reverse.
-"""
+"""A training job that was saved under release 0.10.0 resumes under this version."""
 
 import contextlib
 import json
 import re
-import shlex
 
 import pytest
 
@@ -14,7 +11,7 @@ from esnode._instrument.esnode_hook import job_notes
 from esnode._instrument.esnode_hook.settings import read_settings
 from tests.compat.release import install
 from tests.support.harness.differential import INEXACT, STARTED_OVER, Products, compare
-from tests.support.harness.hooked_jobs import Attempt, ForkServer, HookedJob
+from tests.support.harness.hooked_jobs import ForkServer, HookedJob
 from tests.support.harness.three_way import RUNNER, released_server
 from tests.support.harness.training_programs import PROGRAMS, training_environment
 
@@ -47,19 +44,15 @@ def job(servers, tmp_path):
     ("hooks", "script", "feature"),
     [
         ("old new", "trainer", "plain"),
-        ("new old", "trainer", "plain"),
-        ("old new old", "trainer", "plain"),
         # Its vocabulary has another order at every start, so only the sorted hashes are equal.
         ("old new", "trainer", "unordered"),
-        ("old new old", "trainer", "unordered"),
         ("old new", "trainer", "empty-function"),
         ("old old new", "trainer", "dated"),
         ("old new", "lightning", "plain"),
-        ("new old", "lightning", "plain"),
         ("old old new", "lightning", "dated"),
     ],
 )
-def test_training_continues_under_the_other_hook(servers, job, hooks, script, feature):
+def test_training_continues_under_the_new_hook(servers, job, hooks, script, feature):
     command = (PROGRAMS / f"{script}_habits.py", feature)
     *stopped, last = (servers[name] for name in hooks.split())
     attempts = []
@@ -177,15 +170,6 @@ def test_script_s_checkpoint_is_used_only_with_trained_weights(servers, job, fea
     assert len(job.start(COLLECTOR, *features.split()).finish().steps) == steps_count
 
 
-def test_old_hook_restores_features_above_its_own_limit(servers, job):
-    job.server = servers["new"]
-    job.stopped_after("step 10", COLLECTOR, "large")
-    job.server = servers["old"]
-
-    assert len(job.start(COLLECTOR, "large").finish().steps) == 6
-    assert Products.of(job.folder).results["case"]["mean"] == 7.5
-
-
 def test_old_checkpoint_with_half_of_a_state_falls_back(servers, job):
     command = (RUNNER, str(PROGRAMS / "lightning_scored_rows.py"))
     job.stopped_after("step 5", *command)
@@ -194,31 +178,3 @@ def test_old_checkpoint_with_half_of_a_state_falls_back(servers, job):
     job.start(*command).finish(1)
 
     assert len(job.start(*command).finish().steps) == 11
-
-
-@pytest.mark.parametrize(("hooks", "script"), [("old new", "trainer"), ("new old", "lightning")])
-def test_ranks_with_different_hooks_save_and_resume_together(servers, job, hooks, script):
-    """The nodes of a job may have different versions during a rolling upgrade."""
-    training = training_environment()
-    first, second = (shlex.quote(str(servers[name].hook_folder)) for name in hooks.split())
-    choice = f'export PYTHONPATH={first}; [ "$RANK" = 0 ] || PYTHONPATH={second}; exec python "$@"'
-    program = PROGRAMS / ("trainer.py" if script == "trainer" else "lightning_fit.py")
-    torchrun = training.command("torchrun", program, "--workers=0")
-
-    class MixedRanks:
-        hook_folder = job.folder / "no-hook"
-
-        def start(self, attempt: Attempt, _, folder, variables):
-            command = [*torchrun[:-2], "--no-python", "sh", "-c", choice, "sh", *torchrun[-2:]]
-            attempt.spawn(command, folder, training.variables | variables)
-
-    job.server = MixedRanks()
-    stopped = job.start(program, pauses=("step 5",))
-    stopped.wait_for("step 5")
-    job.request(then_exit=True)
-    stopped.release("step 5")
-    attempts = [stopped.finish(None), job.start(program).finish()]
-
-    assert attempts[0].steps + attempts[1].steps == list(range(1, 21))
-    assert "resumed at step" in attempts[1].output
-    assert not any("stands aside" in attempt.output for attempt in attempts)

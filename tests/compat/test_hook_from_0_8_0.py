@@ -1,4 +1,4 @@
-"""A training job that was saved under release 0.8.0 resumes under this version, and the reverse."""
+"""A training job that was saved under release 0.8.0 resumes under this version."""
 
 import contextlib
 
@@ -44,10 +44,3 @@ def test_saved_state_resumes_after_the_upgrade(tmp_path, old, new, framework, fe
     assert resume.outcome == SAME, resume.log
     assert "resumed at step 4" in resume.log
     assert "warning" not in resume.log
-
-
-def test_saved_state_resumes_after_a_rollback(tmp_path, old, new, framework):
-    resume = trial_of(new, tmp_path, framework, "noise phase frozen rebound").by_hook(resuming=old)
-
-    assert resume.outcome == SAME, resume.log
-    assert "resumed at step 4" in resume.log

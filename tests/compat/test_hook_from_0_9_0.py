@@ -1,4 +1,4 @@
-"""A training job that was saved under release 0.9.0 resumes under this version, and the reverse."""
+"""A training job that was saved under release 0.9.0 resumes under this version."""
 
 import contextlib
 
@@ -28,16 +28,13 @@ def servers(tmp_path_factory):
     [
         # The Trainer script's data set has two dictionaries of 20,000 items.
         ("old new", "trainer", "plain"),
-        ("new old", "trainer", "plain"),
-        ("old new old", "trainer", "plain"),
         ("old new", "trainer", "empty-function"),
         ("old old new", "trainer", "dated"),
         ("old new", "lightning", "plain"),
-        ("new old", "lightning", "plain"),
         ("old old new", "lightning", "dated"),
     ],
 )
-def test_training_continues_under_the_other_hook(servers, tmp_path, hooks, script, feature):
+def test_training_continues_under_the_new_hook(servers, tmp_path, hooks, script, feature):
     command = (PROGRAMS / f"{script}_habits.py", feature)
     *stopped, last = (servers[name] for name in hooks.split())
     with contextlib.closing(HookedJob(last, tmp_path)) as job:

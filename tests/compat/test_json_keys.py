@@ -7,8 +7,8 @@ from typing import get_type_hints, is_typeddict
 import pytest
 
 from esnode.readings.codes import EventCode
-from esnode.readings.older_agents import decode_event
 from esnode.readings.schemas._job_spec import SpecDocument
+from esnode.readings.uncoded_text import decode_event
 from esnode.workloads._model.ids import make_job_id
 from esnode.workloads._model.spec import KEYS
 from tests.compat.interfaces import DELETED_COMMANDS, read_frozen

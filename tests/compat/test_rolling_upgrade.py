@@ -5,6 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from esnode.readings.releases import is_unsupported
 from tests.compat.racks import JOB_FIELDS, ONE, THREE, TWO, UpgradingRack, eventually
 from tests.compat.release import COMMITS, install
 from tests.support.harness.agents import run_esnode, running_agent, wait_until
@@ -99,9 +100,14 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
         counter, queued = jobs["counter"], jobs["queued"]
 
         upgrade_and_compare(rack, ONE, release)
-        rack.migrate(counter, ONE, TWO)  # new agent with an old supervisor, to an old agent
-        rack.migrate(counter, TWO, ONE)
-        upgrade_and_compare(rack, TWO, release)
+        if is_unsupported(release.version):  # such an agent gets no jobs
+            upgrade_and_compare(rack, TWO, release)
+            rack.migrate(counter, ONE, TWO)
+            rack.migrate(counter, TWO, ONE)
+        else:
+            rack.migrate(counter, ONE, TWO)  # new agent with an old supervisor, to an old agent
+            rack.migrate(counter, TWO, ONE)
+            upgrade_and_compare(rack, TWO, release)
         upgrade_and_compare(rack, THREE, release)
 
         assert "all done" in rack.run("job", "logs", jobs["finished"])

@@ -54,10 +54,9 @@ def submit(rack, *words):
 
 
 @pytest.mark.slow
-def test_running_instrumented_job_saves_after_an_upgrade_and_resumes_on_either_version(rack):
+def test_running_instrumented_job_saves_and_resumes_after_an_upgrade(rack):
     (pauses := rack.folder / "pauses").mkdir()
-    for line in ("step 5", "step 10"):
-        (pauses / line).touch()
+    (pauses / "step 5").touch()
     options = ("--instrument", "--checkpoint=out", f"--workdir={rack.folder}")
     job = submit(
         rack, *options, f"--env=PAUSE_FOLDER={pauses}", "--", sys.executable, str(LOOP_COUNTER)
@@ -76,12 +75,6 @@ def test_running_instrumented_job_saves_after_an_upgrade_and_resumes_on_either_v
     until(lambda: 5 in steps(), "the hook of 0.6.0 runs")
     rack.upgrade(ONE)
     stop_at(5)
-    rack.run("job", "resume", job)
-    until(lambda: 10 in steps(), "the new hook runs")
-    stop_at(10)  # 0.6.0 looks for a running hook only in the checkpoint folder
-    rack.agents[ONE].end()
-    rack.environments[ONE] = rack.environments[TWO]
-    rack.start(ONE)
     rack.run("job", "resume", job)
 
     until(lambda: rack.job(ONE, job)["state"] == "succeeded", "the end")
@@ -175,18 +168,15 @@ def servers(tmp_path_factory, release):
 
 @slow
 @pytest.mark.parametrize("script", [TRAINER, LIGHTNING], ids=lambda script: script.stem)
-def test_single_training_resumes_after_an_upgrade_and_after_a_rollback(tmp_path, servers, script):
+def test_single_training_resumes_after_an_upgrade(tmp_path, servers, script):
     with contextlib.closing(HookedJob(servers[0], tmp_path)) as job:
         first = job.stopped_after("step 7", script)
         job.server = servers[1]
 
         second = job.stopped_after("step 9", script)
-        job.server = servers[0]
-        third = job.stopped_after("step 11", script)
-        job.server = servers[1]
         last = job.start(script).finish()
 
-        assert first.steps + second.steps + third.steps + last.steps == list(range(1, 21))
+        assert first.steps + second.steps + last.steps == list(range(1, 21))
         assert last.weights == job.undisturbed(script).weights
         assert "esnode 0.6.0 saved the checkpoint" in job.status().warnings[0]
 

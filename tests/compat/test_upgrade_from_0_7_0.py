@@ -241,19 +241,6 @@ def test_saved_training_resumes_with_the_results_of_an_undisturbed_one(tmp_path,
 
 
 @slow
-@pytest.mark.parametrize("script", [TRAINER, LIGHTNING], ids=lambda script: script.stem)
-def test_saved_training_resumes_after_a_rollback(tmp_path, servers, script):
-    with contextlib.closing(HookedJob(servers[1], tmp_path)) as job:
-        job.stopped_after("step 3", script)
-        job.server = servers[0]
-
-        last = job.start(script).finish()
-
-        assert last.steps == list(range(4, 21))
-        assert last.weights == job.undisturbed(script).weights
-
-
-@slow
 def test_saved_fold_resumes_with_the_results_of_an_undisturbed_one(tmp_path, servers):
     script = PROGRAMS / "trainer_folds.py"
     with contextlib.closing(HookedJob(servers[0], tmp_path)) as job:

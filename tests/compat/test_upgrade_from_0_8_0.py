@@ -264,15 +264,3 @@ def test_minute_history_continues_after_the_upgrade(rack, release):
     wait_until(has_grown, seconds=200, why="a minute of the upgraded agent")
     after = samples()
     assert {key: after[key][: len(values)] for key, values in before.items()} == before
-
-
-@pytest.mark.slow
-def test_new_option_asks_for_an_upgrade_of_the_running_agent(rack, release, tmp_path):
-    form(rack, release, ONE)
-    state = f"--state-dir={rack.state_dir(ONE)}"
-
-    done = run_esnode(tmp_path, state, "job", "submit", "--log=train.log", "--", "true")
-
-    assert done.returncode != 0
-    assert "the agent needs an upgrade for this job's `logs.copy`, to 0.9.0" in done.stderr
-    assert "unknown field" not in done.stderr

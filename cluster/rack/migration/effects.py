@@ -58,8 +58,6 @@ class Checkpoint:
     entries_count: int
     token: bytes = field(repr=False)
     """Authorizes the destination to download the checkpoint. It is not the ownership token."""
-    is_shared: bool = False
-    """Whether the checkpoint is on shared storage and only needs verifying."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -66,7 +66,7 @@ class Stage(About):
     token: bytes = field(repr=False)
     """Authorizes the download from the source."""
     is_shared: bool = False
-    """Whether the checkpoint is on shared storage and only needs verifying."""
+    """Set only by agents before 0.6.0, for a checkpoint on shared storage, and then refused."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -324,7 +324,6 @@ class MigrationSource:
             data_bytes=checkpoint.data_bytes,
             entries_count=checkpoint.entries_count,
             token=checkpoint.token,
-            is_shared=checkpoint.is_shared,
         )
 
     def _commit(self) -> Commit:

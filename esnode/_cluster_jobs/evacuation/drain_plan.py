@@ -17,8 +17,6 @@ from esnode._cluster_jobs.queue.cluster_scheduler import ClusterScheduler
 from esnode._cluster_jobs.queue.node_selection import rank
 from esnode.federation.peers import PeerRequestFailed
 from esnode.migration._transfer.replicas import may_overlap, original_of
-from esnode.readings.older_agents import _is_external
-from esnode.readings.schemas._migrations import DrainStepRow
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.holders import describe_holders
 from esnode.workloads._model.job import HELD, Job, Phase
@@ -97,17 +95,14 @@ async def answer_peer(
 
 def _read_step(row: object) -> DrainStep:
     match row:
-        case (str(job), str(name), str(destination), str(detail), *later):
+        case (str(job), str(name), str(destination), str(detail), bool(is_external), *_):
             job, name, destination, detail = map(printable, (job, name, destination, detail))
-            step = DrainStepRow(job=job, name=name, destination=destination, detail=detail)
-            if later:
-                step["is_external"] = later[0] is True
             return DrainStep(
                 job=job,
                 name=name,
                 destination=destination,
                 detail=detail,
-                is_external=_is_external(step),
+                is_external=is_external,
             )
         case _:
             raise Malformed("malformed drain plan")

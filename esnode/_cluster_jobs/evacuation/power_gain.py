@@ -4,8 +4,8 @@ The gain is the job's own, plus what the freed watts give the other jobs of its 
 jobs in the destination's rack lose. Speeds are multiples of one reference GPU at full power.
 
 The source forecasts the watts that the job frees, and the destination what the job would get and
-take. A destination that cannot tell, such as an agent before 0.8.0, counts only with the watts that
-nobody has claimed there. So does one in the same rack, where the job takes the watts that it frees.
+take. A destination that cannot tell counts only with the watts that nobody has claimed there.
+So does one in the same rack, where the job takes the watts that it frees.
 """
 
 from collections.abc import Collection, Iterable

@@ -107,7 +107,7 @@ class GpuLister:
             return [unread | {"users": []}]
         faulty = faulty_gpus(snapshot)
         rows = [_row(node_name, gpu, self._holders(snapshot, gpu.uuid)) for gpu in snapshot.gpus]
-        # Peers get these as rows without a UUID, which older agents can also read.
+        # Peers get these as rows without a UUID.
         unidentified = GpuState(uuid="", is_up=False)
         rows += [_row(node_name, unidentified, []) for _ in range(_unidentified_count(snapshot))]
         if not rows and _is_driver_unread(snapshot):

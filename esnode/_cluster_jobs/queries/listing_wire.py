@@ -88,7 +88,7 @@ class ListedJob:
     """Relative to the speed without a power cap."""
     is_cancelled: bool = False
     has_own_limit: bool | None = None
-    """Whether the job runs with a power limit that it asked for; None from older agents."""
+    """Whether the job runs with a power limit that it asked for; None if unknown."""
     slowest_gpu: SlowestGpu | None = None
     is_demand_assumed: bool = False
     """The job was never seen without a cap, so its speed estimate assumes a default power
@@ -191,7 +191,7 @@ def listed(view: JobView) -> ListedJob:
 
 
 def encode_job_list(jobs: Sequence[ListedJob], more_count: int) -> bytes:
-    """Encode a job list response. Scheduler jobs come last, where older agents ignore them."""
+    """Encode a job list response. Scheduler jobs come last."""
     own = tuple(_row(job) for job in jobs if not job.scheduler)
     scheduled = tuple(_row(job) for job in jobs if job.scheduler)
     return encode_document((_FORMAT, own, more_count, *([scheduled] if scheduled else [])))
@@ -395,7 +395,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             str() as job, int() as epoch, str() as phase, str() as state, str() as name,
             str() as user, str() as reason, priority, gpu_count, submitted, started, ended, *_,
         ):  # fmt: skip
-            padded = (*row[_USAGE_FIELD:], None, None, None)  # older agents send fewer fields
+            padded = (*row[_USAGE_FIELD:], None, None, None)  # trailing defaults are not sent
             # `later` starts at position 18; see the table at the top of the file.
             watts, speed, is_cancelled, *later = padded
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)

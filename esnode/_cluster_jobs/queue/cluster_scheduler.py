@@ -42,7 +42,7 @@ from esnode.migration._transfer.job_wire import encode_owner
 from esnode.migration._transfer.machine_wire import decode_machine
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.migration._transfer.replicas import original_of
-from esnode.readings.older_agents import _allocated_gpu_count, _is_busy_refusal
+from esnode.readings.uncoded_text import _allocated_gpu_count, _is_busy_refusal
 from esnode.runtime._beat import until_snapshot
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
@@ -131,6 +131,8 @@ class PlacementSearch:
 
 def _why_skipped(peer: PeerNode) -> str:
     """Return why a search may skip a live peer that is not full."""
+    if peer.why_unsupported:
+        return peer.why_unsupported
     if not peer.is_healthy:
         return "degraded or suspect (recent restarts or missed probes)"
     state = peer.state

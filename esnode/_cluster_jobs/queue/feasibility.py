@@ -218,6 +218,12 @@ class FeasibilityChecker:
         verdicts = {
             peer.node_id: hit[1] for peer in peers if (hit := cached.get((peer.node_id, request)))
         }
+        # Not certain, so that a job which only such a node could run waits for the upgrade.
+        verdicts |= {
+            peer.node_id: _Verdict(peer.why_unsupported, is_certain=False)
+            for peer in peers
+            if peer.why_unsupported
+        }
         replies = await ask_peers(
             self._peers,
             [peer for peer in peers if peer.node_id not in verdicts],

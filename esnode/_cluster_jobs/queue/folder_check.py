@@ -23,7 +23,9 @@ async def why_tied_to_node(spec: JobSpec, owner: Owner, outbound: OutboundManage
     peers = [
         peer
         for peer in outbound.peers.others()
-        if peer.is_live and is_selected(spec, peer.node_id.hex(), peer.name, peer.rack)
+        if peer.is_live
+        and not peer.why_unsupported
+        and is_selected(spec, peer.node_id.hex(), peer.name, peer.rack)
     ]
     # The checkpoint directory is checked only for a job that has run.
     job = Job(

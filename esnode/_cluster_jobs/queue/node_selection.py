@@ -61,6 +61,7 @@ def candidates(
         for peer in others
         if peer.is_live
         and peer.is_healthy
+        and not peer.why_unsupported
         and (not need.nodes or peer.name in need.nodes or peer.node_id.hex() in need.nodes)
         and (not need.racks or peer.rack in need.racks)
     ]

@@ -53,7 +53,7 @@ _ANSWER_SECONDS = 4.0
 _REFRESH_SECONDS_MIN = 8.0
 """The interval grows with the cluster, so that a node sends at most one refresh a second."""
 _RETRY_SECONDS = 5.0
-_OLDER_AGENT_SECONDS = 60.0
+_REFUSED_SECONDS = 60.0
 _SUBSCRIPTION_SECONDS = 2.0 * NODES_MAX
 """How long a silent peer is still told of changes."""
 _POLL_SECONDS = 1.0
@@ -79,7 +79,7 @@ class _Link:
     not_before: float = -math.inf
     is_busy: bool = False
     has_refused: bool = False
-    """As an older agent does."""
+    """The peer refused the last request, as an agent that runs no jobs does."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -220,7 +220,10 @@ class QueueExchange:
         members = [peer for peer in self.peers.others() if not (peer.has_left or peer.is_replaced)]
         if len(members) >= NODES_MAX:
             members = [peer for peer in members if peer.rack == own.rack]
-        return [peer for peer in members if peer.is_live] if len(members) < NODES_MAX else []
+        if len(members) >= NODES_MAX:
+            return []
+        # The order would give jobs their turn on a node to which they are never sent.
+        return [peer for peer in members if peer.is_live and not peer.why_unsupported]
 
     def _refresh(self) -> list[PeerNode]:
         """Bring the plan and this node's report up to date, and return the partners."""
@@ -274,10 +277,7 @@ class QueueExchange:
     def _envelope_for(self, node_id: NodeId, link: _Link) -> bytes:
         report = None if link.delivered == self._version else self._report
         link.held_there = self.scheduler.queue.holds_on(node_id.hex())
-        gpu_count = sum(hold.gpu_count for hold in link.held_there)
-        return encode_report(
-            Envelope(self._version, link.version, report, gpu_count, link.held_there)
-        )
+        return encode_report(Envelope(self._version, link.version, report, link.held_there))
 
     async def _exchange(self, peer: PeerNode, link: _Link) -> None:
         try:
@@ -290,10 +290,10 @@ class QueueExchange:
                 link.not_before = self.clock() + _POLL_SECONDS
         except (PeerRequestFailed, Malformed, trio.TooSlowError) as error:
             log.debug("queue_unknown", node=peer.name, detail=str(error))
-            is_older = isinstance(error, PeerRequestFailed) and error.is_refused
+            is_refused = isinstance(error, PeerRequestFailed) and error.is_refused
             link.has_failed = True
-            link.has_refused = is_older
-            link.not_before = self.clock() + (_OLDER_AGENT_SECONDS if is_older else _RETRY_SECONDS)
+            link.has_refused = is_refused
+            link.not_before = self.clock() + (_REFUSED_SECONDS if is_refused else _RETRY_SECONDS)
         finally:
             link.is_busy = False
             self.wake()
@@ -306,8 +306,6 @@ class QueueExchange:
             link.report = envelope.report
             link.version = version
         link.held_here = envelope.holds
-        if envelope.held_gpu_count and not envelope.holds:  # from an older agent
-            link.held_here = (Hold("", envelope.held_gpu_count),)
         is_of_this_run = envelope.known is not None and envelope.known.run == self._version.run
         link.delivered = envelope.known if is_of_this_run else None
         # Without the report that it names, the envelope confirms nothing.

@@ -43,7 +43,7 @@ from esnode._cluster_jobs.recovery.backups import (
 from esnode._cluster_jobs.recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
-from esnode.readings.older_agents import _BACKUP_PENDING
+from esnode.readings.uncoded_text import _BACKUP_PENDING
 from esnode.runtime._beat import until_snapshot
 from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.ids import JobId
@@ -138,7 +138,7 @@ class BackupSender:
     _settled_until: float = 0.0
     _avoided_until: dict[NodeId, float] = field(default_factory=dict)
     _unbatched_until: dict[NodeId, float] = field(default_factory=dict)
-    """The peers that have refused many closing records at once, as older agents do."""
+    """The peers that have failed to store many closing records at once."""
     _has_stop_timed_out: bool = False
     """Until a peer answers again, stops do not wait: each of a thousand would time out in turn."""
 
@@ -459,13 +459,19 @@ class BackupSender:
         )
 
     def _by_preference(self, peers: Sequence[PeerNode]) -> list[list[PeerNode]]:
-        """Return other racks' peers, this rack's, and drained ones, which may soon be off."""
+        """Return other racks' peers, this rack's, drained ones and unsupported ones.
+
+        A drained peer may soon be off. A peer with an unsupported agent comes last, but is not left
+        out, because a job without any backup would be lost with its node.
+        """
         drained = self.peers.decrees().drained
-        in_service = [peer for peer in peers if peer.node_id not in drained]
+        supported = [peer for peer in peers if not peer.why_unsupported]
+        in_service = [peer for peer in supported if peer.node_id not in drained]
         return [
             [peer for peer in in_service if self._is_remote(peer)],
             [peer for peer in in_service if not self._is_remote(peer)],
-            [peer for peer in peers if peer.node_id in drained],
+            [peer for peer in supported if peer.node_id in drained],
+            [peer for peer in peers if peer.why_unsupported],
         ]
 
     def _own_id_and_name(self) -> tuple[str, str]:

@@ -68,12 +68,12 @@ class PeerJobRecord:
     reclaimed_epoch: int
     """From that node's operator log; 0 if not reclaimed."""
     to_node: str = ""
-    """Id of the next destination; empty if there is none or the peer is an older version."""
+    """Id of the next destination; empty if there is none."""
     result: str = ""
     reason: str = ""
     """Included only in single-job queries."""
     reclaimed_to: str = ""
-    """Id of the node that the reclaim names; empty if there is none or the peer is older."""
+    """Id of the node that the reclaim names; empty if there is none."""
     is_busy: bool = False
     """The node is taking the job, or is still killing a superseded copy."""
     is_cancelled: bool = False
@@ -482,7 +482,7 @@ def _read(data: bytes) -> tuple[PeerJobRecord, ...]:
 
 def _read_row(row: object) -> PeerJobRecord:
     match row:
-        # `more` holds the fields that older agents omit: the destination, result and reason, and
+        # `more` holds the optional fields: the destination, result and reason, and
         # then the reclaim's target, `is_busy` and `is_cancelled`.
         case (str() as job, int() as epoch, str() as phase, int() as reclaimed_epoch, *more):
             to_node, result, reason = _read_outcome(more)

@@ -104,10 +104,13 @@ def plan_recovery(
     records: Mapping[NodeId, PeerJobRecord],
     reclaim: Reclaim | None,
     off: Collection[str],
+    unsupported: Collection[NodeId] = (),
 ) -> JobRecovery | None:
     """Plan the recovery of one job; None if the job is over or is not on a node in `off`.
 
-    `held` has the job's backups by holder, and `records` the responding nodes' records of it.
+    `held` has the job's backups by holder, and `records` the responding nodes' records of it. A
+    holder in `unsupported` runs a release that is too old for jobs. It gets the job only if the job
+    or its checkpoint would otherwise be lost.
     """
     latest = _latest(copy for _, copy in held)
     backup = latest.backup
@@ -146,7 +149,7 @@ def plan_recovery(
             )
 
     # Otherwise choose a holder that can run the job: first one that has not missed a resume, then
-    # by checkpoint, then by newest backup.
+    # by checkpoint, then one with a supported agent, then by newest backup.
     capable_holders = [(node, copy) for node, copy in holders if not copy.refusal]
     if not capable_holders:
         reason = backup.unprotected_reason or "no responding node holds its spec"
@@ -157,7 +160,8 @@ def plan_recovery(
     def preference(pair: tuple[NodeId, HeldBackup]) -> tuple[object, ...]:
         holder, copy = pair
         is_open = not copy.backup.stopped_state
-        return is_open, copy.resumes_from == "checkpoint", copy.backup.version, holder
+        has_checkpoint = copy.resumes_from == "checkpoint"
+        return is_open, has_checkpoint, holder not in unsupported, copy.backup.version, holder
 
     node, copy = max(capable_holders, key=preference)
 
@@ -305,12 +309,14 @@ class RecoveryPlanner:
         answers = {node: rows for node, rows in found.items() if isinstance(rows, dict)}
         errors |= {node: str(error) for node, error in found.items() if node not in answers}
         reclaims = ownership.peers.decrees().reclaimed
+        unsupported = {peer.node_id for peer in asked if peer.why_unsupported}
         plans = [
             plan_recovery(
                 held,
                 {node: rows[job] for node, rows in answers.items() if job in rows},
                 reclaims.get(job),
                 powered_off,
+                unsupported,
             )
             for job, held in sorted(by_job.items())
         ]
@@ -352,7 +358,7 @@ class RecoveryPlanner:
             if not isinstance(result, PeerRequestFailed):
                 for copy in result:
                     by_job.setdefault(copy.backup.job, []).append((node, copy))
-            elif not result.is_refused:  # an older agent holds no backups
+            elif not result.is_refused:  # an agent that runs no jobs holds no backups
                 errors[node] = str(result)
         return by_job, errors
 

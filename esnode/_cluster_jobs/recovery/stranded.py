@@ -55,7 +55,7 @@ async def stranded_jobs(
         list[StrandedJob],
         concurrency=_CONCURRENT_REQUESTS_MAX,
     )
-    # An agent that does not serve the request runs no jobs, or is older than 0.8.0.
+    # An agent that does not serve the request runs no jobs.
     unchecked_nodes = [name for name, reason in errors.items() if reason != UNSUPPORTED]
     jobs = _own_jobs(ownership, dead)
     for peer, reply in replies:

@@ -52,7 +52,7 @@ class Match(NamedTuple):
     caveats: tuple[str, ...] = ()
     """Differences from the attempt that saved, which do not rule out a resume."""
     older_identity: tuple[str, str] | None = None
-    """The two hashes by which esnode 0.6.0 identifies the call, if 0.6.0 could resume it too."""
+    """The two hashes by which esnode 0.6.0 identified the call, if its record could be used."""
 
 
 def claim_record(settings: Settings, evidence: Evidence, older_identity: tuple[str, str]) -> Match:

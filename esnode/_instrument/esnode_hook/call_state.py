@@ -96,8 +96,6 @@ class CallState:
         gather = self._responder.ranks.gather
         self._name = name
         self.is_restore_due = name is not None
-        if self._responder.ranks.has_older_hook:
-            return ""
         coverage = gather(coverage)[0]
         if coverage is not None:
             self._resumed = Coverage(*map(coverage.__getitem__, Coverage._fields))
@@ -180,10 +178,9 @@ class CallState:
 
     def note_error(self, error: Exception, *, is_first_step: bool) -> None:
         """Note an error of training for the next attempt. Any single rank may call this."""
-        can_fall_back = self._name is not None and not self._responder.ranks.has_older_hook
-        if not can_fall_back or restore_failure.is_caused_by_machine(error):
+        if self._name is None or restore_failure.is_caused_by_machine(error):
             return
-        status, path = self._responder.status, self._failure_file(str(self._name))
+        status, path = self._responder.status, self._failure_file(self._name)
         restored = shortest(self.changes.overwritten)[:_PATHS_MAX]
         kind = type(error).__name__
         failure = Failure(status.step or 0, kind, restored, is_first_step)
@@ -264,8 +261,6 @@ class CallState:
         return self._coverage_of(self.changes.omissions(sources=self._subject().sources))
 
     def _coverage_of(self, found: Omissions) -> Coverage:
-        if self._responder.ranks.has_older_hook:
-            return Coverage(False, found.left_out, found.too_large)
         left_out, too_large = map(self._of_all_ranks, (found.left_out, found.too_large))
         return Coverage(not self.has_trained_weights, left_out, too_large)
 
@@ -278,9 +273,7 @@ class CallState:
         return Coverage(True, self._of_all_ranks(left_out), [])
 
     def _check_weights(self) -> None:
-        if self._responder.ranks.has_older_hook:
-            self.has_trained_weights = True  # as that hook assumes
-        elif not self.has_trained_weights:
+        if not self.has_trained_weights:
             has_changed = self.changes.has_changed_weights()
             self.has_trained_weights = any(self._responder.ranks.gather(has_changed))
         self.changes.is_the_training = not self.has_trained_weights

@@ -389,7 +389,7 @@ class _Fit:
             rows = lightning_run.csv_rows(self._trainer)
         except OSError:
             rows = []
-        return {"csv_rows": rows, "metrics": []}  # the hook of 0.7.0 requires the second key
+        return {"csv_rows": rows}
 
     def best_checkpoints(self) -> list[str]:
         """Return the checkpoints that the callbacks keep for a monitored score."""

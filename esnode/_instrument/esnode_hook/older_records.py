@@ -1,8 +1,7 @@
-"""Reads and writes the resume records of esnode 0.6.0, for a job that moves between versions.
+"""Reads the resume records of esnode 0.6.0, so that a training that it saved still resumes.
 
 The training hook keeps a *record* of each `train()` or `fit()` call, which lists the call's
-checkpoints. Its format changed after 0.6.0. So the hook reads the old format after an upgrade, and
-writes a *copy* in the old format in case the job returns to a node with 0.6.0.
+checkpoints. Its format changed after 0.6.0.
 
 The old records identify a call by two hashes, which leave out the data and most settings. They
 suffice only for a script's first call outside a loop, while that call is unfinished.
@@ -11,15 +10,13 @@ suffice only for a script's first call outside a loop, while that call is unfini
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import sys
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from . import checkpoint_files
-from .files import read_document, replace_file
-from .formats import LIGHTNING_FILE, RECORD_FILE
+from .files import read_document
+from .formats import RECORD_FILE
 from .resume_record import Checkpoint, build
 
 if TYPE_CHECKING:
@@ -31,9 +28,7 @@ if TYPE_CHECKING:
 CAVEAT = "esnode 0.6.0 saved the checkpoint, without a record of the data or of logged averages"
 _SCHEMA = "esnode.hook_resume/1"
 _IS_COPY = "is_copy"
-"""Marks a record as this version's copy, which `read` ignores. 0.6.0 drops the key when it uses the
-record, so the record then counts as that version's own.
-"""
+"""Marks a copy that the releases 0.7.0 to 0.11.0 wrote beside their own record. `read` skips it."""
 _GUESS = "esnode 0.6.0 saved the job's checkpoint, and did not record which call it belongs to"
 
 
@@ -63,33 +58,13 @@ def read(
     return [], _GUESS if any(fields["checkpoints"] for fields in records) else ""
 
 
-def write_copy(settings: Settings, identity: tuple[str, str], checkpoint: Checkpoint) -> None:
-    """Let 0.6.0 resume from a checkpoint, after a rollback or a migration. Raises `OSError`."""
-    path, names = checkpoint.path, checkpoint.files
-    if LIGHTNING_FILE in names:
-        path, names = os.path.join(path, LIGHTNING_FILE), ["."]
-    fingerprint = checkpoint_files.fingerprint(settings.present_path(path), names)
-    saved_at = checkpoint.saved_at_unix_seconds
-    copy = Checkpoint(path, checkpoint.step, saved_at, names, fingerprint, is_own=False)
-    fields = {
-        "schema": _SCHEMA,
-        "signature": identity[0],
-        "arguments": identity[1],
-        "position": 0,
-        "started_in": settings.run,
-        "returned_in": None,
-        "is_finished": False,
-        "result": None,
-        "checkpoints": [asdict(copy)],
-        _IS_COPY: True,
-    }
-    folder = _folder(settings, identity)
-    folder.mkdir(exist_ok=True)
-    replace_file(folder / RECORD_FILE, json.dumps(fields).encode())
+def supersede(settings: Settings, identity: tuple[str, str]) -> None:
+    """Delete the record of a call that has saved again, but not its files. Raises `OSError`."""
+    (_folder(settings, identity) / RECORD_FILE).unlink(missing_ok=True)
 
 
-def remove_copy(settings: Settings, identity: tuple[str, str]) -> None:
-    """Remove the record of a call that has ended."""
+def remove(settings: Settings, identity: tuple[str, str]) -> None:
+    """Remove the record and the files of a call that has ended."""
     checkpoint_files.remove(_folder(settings, identity))
 
 

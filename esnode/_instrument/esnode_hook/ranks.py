@@ -34,6 +34,7 @@ _VOTES_KEPT = 1000
 _SAVE = "save"
 _ABANDONED = "abandoned"
 _CURRENT_HOOKS = "hooks-with-coverage"
+"""The hook of 0.11.0 skips some exchanges unless every rank has counted itself under this key."""
 
 
 class RanksLost(Exception):
@@ -45,8 +46,6 @@ class Ranks:
 
     rank = 0
     count = 1
-    has_older_hook = False
-    """A rank runs the hook of 0.10.0, and takes part only in the exchanges of that release."""
 
     @property
     def is_first(self) -> bool:
@@ -93,7 +92,6 @@ class _StoreRanks(Ranks):
     def join(self, *, is_start_collective: bool) -> None:
         self._store.add(_CURRENT_HOOKS, 1)
         self._exchange(None, JOIN_SECONDS, waits_for_hooked=is_start_collective)
-        self.has_older_hook = self._store.add(_CURRENT_HOOKS, 0) < self.count
 
     def vote(self, *, has_request: bool) -> bool:
         """The first rank to reach a vote decides it, and sets the steps until the next vote."""

@@ -284,7 +284,7 @@ class TrainingCall:
         Only 0.10.0 and earlier have recorded such checkpoints. Call this before the load.
         """
         ranks = self.responder.ranks
-        if self.responder.is_active and self.plan.state is None and not ranks.has_older_hook:
+        if self.responder.is_active and self.plan.state is None:
             with self.responder.guard():
                 is_unknown = self._resumed is not None and self._resumed.coverage is None
                 if ranks.gather(is_unknown and has_initial_weights())[0]:
@@ -556,7 +556,7 @@ class TrainingCall:
             record.call.result = result
             record.store()
             if self._older_identity is not None:
-                older_records.remove_copy(self._settings, self._older_identity)
+                older_records.remove(self._settings, self._older_identity)
 
         with self.responder.guard():
             self._review_resume()
@@ -701,8 +701,7 @@ class TrainingCall:
             self.wants_batch = self.has_saved = True
             if self._older_identity is not None:
                 with contextlib.suppress(OSError):
-                    newest = record.call.checkpoints[0]
-                    older_records.write_copy(self._settings, self._older_identity, newest)
+                    older_records.supersede(self._settings, self._older_identity)
 
         self._on_first_rank(add)
 

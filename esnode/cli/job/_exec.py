@@ -31,7 +31,7 @@ from esnode.readings._routes.jobs import EXEC_IN_JOB, JOB_TERMINAL
 from esnode.readings.schemas._jobs import JobTerminal
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._base.session import Session
-from esnode.sdk._work.job_search import LocatedJob, explain_if_older, locate_job
+from esnode.sdk._work.job_search import LocatedJob, locate_job
 from esnode.workloads.supervisor._interactive import SIGNALS
 from esnode.workloads.supervisor._pipes import take_pieces
 from esnode.workloads.supervisor._requests import SESSIONS_MAX
@@ -101,9 +101,8 @@ class _ExecClient(_Client):
         self._received = bytearray()
         self._open_at = monotonic_seconds()
         """When the session last answered, or was requested."""
-        with explain_if_older(job, "run a command in a job"):
-            body = {"terminal": self._has_terminal}
-            self._id = fetch(self._endpoint, EXEC_IN_JOB, job.id, body=body)["session"]
+        body = {"terminal": self._has_terminal}
+        self._id = fetch(self._endpoint, EXEC_IN_JOB, job.id, body=body)["session"]
 
     def run(self, command: Sequence[str]) -> int:
         """Return the exit code."""

@@ -105,7 +105,6 @@ def limits(
     apply_plan(open_operator(ctx, keys), plan_queue_change(change), as_json=as_json)
     if not as_json:
         echo(_settings_text(fetch(control_endpoint(ctx, keys["socket_path"]), QUEUE_SETTINGS)))
-        note("note: agents before 0.8.0 ignore these settings")
 
 
 def _check_exception(user: str, *, has_change: bool, order: str | None) -> None:

@@ -30,7 +30,6 @@ from esnode.sdk._base.errors import EsnodeError, NotAllowed, Unreachable, transl
 from esnode.sdk._work.job_search import (
     JobNode,
     LocatedJob,
-    explain_if_older,
     locate_for_change,
     locate_job,
 )
@@ -181,8 +180,7 @@ def time_limit(
     selector = Selector(jobs, users, is_own, None, dry_run)
 
     def send(job: LocatedJob) -> JobDocument:
-        with explain_if_older(job, "change a time limit"):
-            document = fetch(job.owner.endpoint, SET_JOB_TIME_LIMIT, job.id, body=body)
+        document = fetch(job.owner.endpoint, SET_JOB_TIME_LIMIT, job.id, body=body)
         if (left := document.get("time_left_seconds")) and not (as_json or selector.is_bulk):
             note(f"{document['name']} has {duration(left)} left")
         return document
@@ -229,7 +227,7 @@ def _change(
     """Change every selected job, even if some fail, and print the result.
 
     `bulk` is the change in a request for many jobs. `send` serves the jobs that such a request has
-    not changed: those of older agents, those that have moved, and those that refuse.
+    not changed: those that have moved, and those that refuse.
     """
     session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
     jobs, code = _selected(session, selector, outcome)

@@ -344,7 +344,7 @@ def _why_not_a_program(word: str, folder: str) -> str:
 
 
 def _checkpoint_path(path: str, workdir: str | None) -> str:
-    """Return a path below `workdir` as relative, which older agents need; any other as absolute."""
+    """Return a path below `workdir` as relative, and any other as absolute."""
     if workdir is None or not path:
         return path
     absolute = os.path.normpath(os.path.join(workdir, path))

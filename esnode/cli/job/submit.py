@@ -27,9 +27,9 @@ from esnode.display.jobs import _format_state
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 from esnode.readings._job_states import JobState, Phase
-from esnode.readings.older_agents import _is_backup_pending
 from esnode.readings.schemas._job_spec import SpecDocument
 from esnode.readings.schemas._jobs import JobDocument
+from esnode.readings.uncoded_text import _is_backup_pending
 from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS
 
 if TYPE_CHECKING:

@@ -40,12 +40,10 @@ from esnode.display.table import TableStyle, lay_out
 from esnode.display.text import duration
 from esnode.readings._job_states import OPEN_PHASES, JobState, Phase
 from esnode.readings._routes.migration import JOB_TRACE
-from esnode.readings.older_agents import _checkpoint_parts
 from esnode.readings.schemas._jobs import (
     AnyJob,
     ClusterJob,
     JobDocument,
-    JobLocation,
     JobSummary,
     NodeJobList,
     OtherWorkload,
@@ -192,17 +190,7 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         check_not_held(control_endpoint(ctx, socket_path), located.id)
     endpoint = located.owner.endpoint
     job_document = fetch_job(endpoint, located.id)
-    # Agents before 0.3.0 do not pass on the losses of their attempts.
-    records: list[JobLocation | JobDocument] = [
-        node.location for node in located.nodes if node.location
-    ]
-    latest = max([*records, job_document], key=lambda record: record.get("progress_lost_at") or "")
-    document: ShownJob = {
-        **job_document,
-        "node_name": located.owner.name or None,
-        "progress_lost": latest.get("progress_lost"),
-        "progress_lost_at": latest.get("progress_lost_at"),
-    }
+    document: ShownJob = {**job_document, "node_name": located.owner.name or None}
     has_left = document["phase"] == Phase.GONE and document["to_node"]
     trace = _trace(endpoint, document) if has_left else None
     if as_json:
@@ -369,8 +357,8 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
     if warning := job.get("memory_limit_warning"):
         facts.append(("warning", warning))
     if (checkpoint := job.get("checkpoint")) and checkpoint["summary"]:
-        summary, warnings = _checkpoint_parts(checkpoint)
-        facts += [("checkpoint", summary), *(("warning", text) for text in warnings)]
+        facts.append(("checkpoint", checkpoint["status"]))
+        facts += [("warning", text) for text in checkpoint["warnings"]]
     if checkpoint and (added := checkpoint.get("added_arguments")):
         facts.append(("started", f"with the arguments {added}"))
     elif checkpoint and checkpoint.get("added_arguments") == "" and job["attempt"] > 1:
@@ -430,7 +418,7 @@ def _directory_text(job: ShownJob) -> str:
         return directory["path"]
     if job.get("are_files_deleted"):
         return "deleted, with the logs"
-    if not directory:  # an older agent
+    if not directory:  # the node's disk does not answer
         return f"jobs/{job['id']}/work in the agent's state directory (private)"
     names = ", ".join(directory["names"]) + (" and more" if directory["has_more"] else "")
     return f"{directory['path']} (private{f', with {names}' if names else ''})"

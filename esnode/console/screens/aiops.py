@@ -14,9 +14,9 @@ from esnode.display.columns import ALWAYS, Column
 from esnode.display.events import cause_text
 from esnode.display.text import UNKNOWN
 from esnode.readings.codes import INTENDED_LIMITS
-from esnode.readings.older_agents import cause_code
 from esnode.readings.schemas._aiops import IncidentRow, RiskRow
 from esnode.readings.schemas.status import NodeStatus
+from esnode.readings.uncoded_text import cause_code
 
 
 def _next_step(incident: IncidentRow) -> str:

@@ -35,7 +35,7 @@ def page(view: View) -> Page:
     offenders = cap_ignorers(view.store)
 
     def level(gpu: GpuRow) -> str:
-        is_hot = _heat.is_hot(gpu.get("thermal_level"), gpu["temperature_celsius"])
+        is_hot = _heat.is_hot(gpu.get("thermal_level"))
         if is_hot or gpu["node_name"] in offenders or level_of(gpu["state"]) == "critical":
             return "critical"
         return levels.get(gpu["uuid"], "ok" if gpu["state"] in GPU_STATES_IN_USE else "info")

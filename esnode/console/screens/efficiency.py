@@ -17,7 +17,6 @@ from esnode.display import fields
 from esnode.display.columns import ALWAYS
 from esnode.display.efficiency import WORKLOAD_COLUMNS, energy_text
 from esnode.display.text import number
-from esnode.readings.older_agents import _is_alert
 from esnode.readings.schemas._policies import PolicyRuleState
 
 _WORKLOADS = (
@@ -75,7 +74,7 @@ def page(view: View) -> Page:
 
 def _rule_level(rule: PolicyRuleState) -> str:
     """A policy that fires and acts works as intended; only an alert asks for attention."""
-    is_intended = rule["state"] == "firing" and not _is_alert(rule)
+    is_intended = rule["state"] == "firing" and not rule["is_alert"]
     return "ok" if is_intended or rule["condition"] == "always" else level_of(rule["state"])
 
 

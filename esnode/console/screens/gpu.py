@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from esnode.readings.schemas._jobs import AnyJob, NodeJobList
     from esnode.readings.schemas._migrations import SchedulerStatus
 
-HOT_CELSIUS = _heat.HOT_CELSIUS
-
 
 class _ProcessRow(GpuProcessRow):
     id: tuple[str, int]
@@ -58,7 +56,7 @@ def throttling(gpu: GpuStatus) -> str | None:
 
 def gpu_level(gpu: GpuStatus) -> str:
     """Return the severity of a GPU's row."""
-    is_hot = _heat.is_hot(gpu.get("thermal_level"), gpu.get("temperature_celsius"))
+    is_hot = _heat.is_hot(gpu.get("thermal_level"))
     if is_hot or not gpu["up"] or _ecc(gpu, "uncorrected"):
         return "critical"
     reasons = gpu["health"]["throttle_reasons"] if "health" in gpu else None

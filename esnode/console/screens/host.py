@@ -131,8 +131,7 @@ def _temperatures(status: NodeStatus) -> str:
 
 def _used_bytes(filesystem: FilesystemRow) -> float | None:
     total = filesystem["size_bytes"]
-    free = filesystem.get("free_bytes", filesystem["available_bytes"])  # absent before 0.3.0
-    return total - free if total else None
+    return total - filesystem["free_bytes"] if total else None
 
 
 def _used_ratio(filesystem: FilesystemRow) -> float | None:

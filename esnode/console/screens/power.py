@@ -157,7 +157,7 @@ def _cluster_gpus(view: View) -> dict[str, Row]:
 
 
 def _level(row: Row) -> str:
-    if is_hot(row.get("thermal_level"), row.get("celsius")):
+    if is_hot(row.get("thermal_level")):
         return "critical"
     return _ROW_LEVELS.get(row["state"]) or theme.level_of(row["state"])
 

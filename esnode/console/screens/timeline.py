@@ -12,8 +12,8 @@ from esnode.display.events import what_and_why
 from esnode.display.gpu_names import named_gpus
 from esnode.readings._routes import cluster as cluster_routes
 from esnode.readings.codes import EventCode
-from esnode.readings.older_agents import event_code
 from esnode.readings.schemas.events import ClusterEvent
+from esnode.readings.uncoded_text import event_code
 
 TIMELINE = Query.of(cluster_routes.TIMELINE, query={"limit": 500}, seconds=5)
 OWN_EVENTS = Query.of(cluster_routes.CLUSTER_EVENTS)
@@ -40,7 +40,7 @@ def _level(event: ClusterEvent) -> str:
 
 
 def page(view: View) -> Page:
-    """The events of all nodes, newest first. An older agent has only its own."""
+    """The events of all nodes, newest first. If that query fails, this node's own."""
     document = view.read(TIMELINE)
     caption = "all nodes, newest first"
     if not document:

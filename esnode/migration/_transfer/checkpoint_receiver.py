@@ -26,7 +26,7 @@ from cluster.base.ids import NodeId
 from cluster.rack.migration.destination import FetchCheckpoint, Progress
 from cluster.rack.migration.messages import Stage
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
-from esnode.migration._transfer.verified_checkpoints import VerifiedCheckpoints
+from esnode.migration._transfer.verified_checkpoints import read_verified
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.cleanup import remove_folders
 from esnode.migration.checkpoints.errors import CheckpointRefused
@@ -34,7 +34,6 @@ from esnode.migration.checkpoints.fetch_state import FetchSettings
 from esnode.migration.checkpoints.manifest import MANIFEST_BYTES_MAX, Digest
 from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, TransferId
 from esnode.migration.checkpoints.safe_open import TreeLocation
-from esnode.migration.checkpoints.shared_storage import verify_shared
 from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea
 from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
 from esnode.migration.checkpoints.workdir import WorkdirSwap, restore_times, take_back
@@ -165,13 +164,9 @@ class CheckpointReceiver:
     _needed: set[bytes] = field(default_factory=set)
     """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
     _restoring: WeakValueDictionary[JobId, trio.Lock] = field(default_factory=WeakValueDictionary)
-    _verified: VerifiedCheckpoints = field(init=False)
     _expiry: StoredExpiryClock | None = None
     """A persisted clock that decides when files on disk are old enough to delete."""
     _nursery: trio.Nursery | None = None
-
-    def __post_init__(self) -> None:
-        self._verified = VerifiedCheckpoints(self.work.journal.folder, self.threads)
 
     async def run(self) -> None:
         """Run transfers and garbage collection until cancelled."""
@@ -188,7 +183,8 @@ class CheckpointReceiver:
         """Load checkpoints staged before the agent restarted."""
         try:
             staged = await self.threads.run(self.staging.folder, self.staging.held)
-            verified = await self._verified.read()
+            folder = self.work.journal.folder
+            verified = await self.threads.run(folder, partial(read_verified, folder))
         except CheckpointRefused as refused:
             log.warning("checkpoints_not_read", detail=str(refused))
             await trio.sleep(COLLECT_SECONDS)
@@ -271,22 +267,18 @@ class CheckpointReceiver:
         job = self.kept_job(JobId(stage.job))
         if job is None or job.spec is None:
             raise CheckpointRefused("the job no longer has a reservation on the destination")
-        fault = why_not_transferable(job.spec)
-        is_expected = job.spec.checkpoint_is_shared if stage.is_shared else not job.spec.workdir
-        if not fault and not is_expected:
-            fault = "the transfer does not match the job's checkpoint.shared setting"
-        if fault:
+        if fault := why_not_transferable(job.spec):
             raise CheckpointRefused(fault)
-        if not stage.is_shared:
-            await download.run()
-            return
-        # Only a source older than 0.6.0 offers hashes of a shared checkpoint; see `preflight`.
-        manifest = await download.manifest()
-        location = checkpoint_location(job.spec, Path("/"))  # shared, so not in the job folder
-        digest = Digest(stage.digest)
-        owner_id = owner_id_of(job.owner)
-        await verify_shared(location, manifest, digest, self.threads, owner_id=owner_id)
-        await self._verified.add(stage.digest)
+        if stage.is_shared:
+            raise CheckpointRefused(
+                "the source offers hashes of a shared checkpoint, as agents before 0.6.0 do; "
+                "upgrade the source's agent"
+            )
+        if job.spec.workdir:
+            raise CheckpointRefused(
+                "the transfer does not match the job's checkpoint.shared setting"
+            )
+        await download.run()
 
     async def lay_out(self, job: Job) -> None:
         """Restore a migrated or reclaimed job's files, once. Raises `AdapterFailed`."""
@@ -408,7 +400,6 @@ class CheckpointReceiver:
         self._needed &= needed
         if self._complete is not None:
             self._complete &= self._needed
-            self._verified.let_go(self._needed)
 
     def _is_forgotten(self, name: str) -> bool:
         return is_job_id(name) and self.work.job_table.get(JobId(name)) is None

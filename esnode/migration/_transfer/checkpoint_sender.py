@@ -6,7 +6,6 @@ destination then downloads it. An agent before 0.12.0 takes only the checkpoint 
 A parameter named `trip` is the outbound migration.
 """
 
-import contextlib
 from functools import partial
 
 import structlog
@@ -22,14 +21,14 @@ from esnode.migration._transfer.checkpoint_receiver import (
     why_not_transferable,
 )
 from esnode.migration._transfer.outbound import CheckpointProvider, NoCheckpoint, OutboundMigration
-from esnode.migration._transfer.preflight import PreflightClient, PreflightUnsupported
+from esnode.migration._transfer.preflight import PreflightClient
 from esnode.migration.checkpoints.blocking import DiskThreadPool, DiskTimeout
 from esnode.migration.checkpoints.cleanup import has_entries
 from esnode.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
+from esnode.migration.checkpoints.flushing import sync_checkpoint
 from esnode.migration.checkpoints.requests import TransferId
 from esnode.migration.checkpoints.safe_open import TreeLocation, opened_folder
 from esnode.migration.checkpoints.server import CheckpointOffer, CheckpointServer
-from esnode.migration.checkpoints.shared_storage import sync_checkpoint
 from esnode.migration.checkpoints.tree import SURVEY_SECONDS, hash_tree, scan_tree
 from esnode.migration.checkpoints.workdir import set_aside
 from esnode.workloads._model.ids import JobId
@@ -71,8 +70,7 @@ class CheckpointSender(CheckpointProvider):
         try:
             saved_bytes = await self._check(job, to, is_stop_next=False)
             if saved_bytes or not _is_shared(job):  # the check of shared storage admits too
-                with contextlib.suppress(PreflightUnsupported):
-                    await self._preflight.check_admission(job, to, saved_bytes)
+                await self._preflight.check_admission(job, to, saved_bytes)
         except CheckpointRefused as refused:
             return str(refused)
         return ""
@@ -96,10 +94,7 @@ class CheckpointSender(CheckpointProvider):
             raise CheckpointRefused(fault)
         seconds = SURVEY_SECONDS if is_stop_next else ESTIMATE_SECONDS
         if _is_shared(job):
-            try:
-                await self._preflight.check_shared(job, to, should_flush=is_stop_next)
-            except PreflightUnsupported:
-                await self._check_for_older_agent(job, seconds)
+            await self._preflight.check_shared(job, to, should_flush=is_stop_next)
         if (location := await self._private_files(job, to)) is None:
             return 0
         # A job that has not started here still has its files in the staging area.
@@ -130,15 +125,6 @@ class CheckpointSender(CheckpointProvider):
     def _workdir_of(self, job: Job) -> TreeLocation:
         return TreeLocation(base=self._work.folder_of(job.id), within=WORK, is_workdir=True)
 
-    async def _check_for_older_agent(self, job: Job, seconds: float) -> None:
-        """An agent before 0.6.0 applies the rules for copying to shared storage too."""
-        assert job.spec is not None
-        location = checkpoint_location(job.spec, self._work.folder_of(job.id))
-        try:
-            await self._scan(job, location, seconds)
-        except CheckpointRefused as refused:
-            raise CheckpointRefused(f"{refused}, or upgrade the destination's agent") from None
-
     async def _scan(self, job: Job, location: TreeLocation, seconds: float) -> int | None:
         """Return the size of the files; None if unknown. Raises `CheckpointRefused`."""
         scan = partial(_size_bytes, location, owner_id_of(job.owner))
@@ -166,12 +152,9 @@ class CheckpointSender(CheckpointProvider):
         plan = trip.departure.plan
         try:
             await self._checkpoints.lay_out(job)  # the job may have arrived but never started
-            is_shared = _is_shared(job) and not await self._is_seen_by(job, plan.to)
-            if is_shared:  # an agent before 0.6.0 compares hashes
-                location = checkpoint_location(job.spec, self._work.folder_of(job.id))
-            elif private_files := await self._private_files(job, plan.to):
-                location = private_files
-            else:
+            if _is_shared(job):
+                await self._preflight.check_shared(job, plan.to, should_flush=True, is_final=True)
+            if (location := await self._private_files(job, plan.to)) is None:
                 return None
             if await self._threads.run(location, partial(_is_missing, location)):
                 return None
@@ -188,7 +171,6 @@ class CheckpointSender(CheckpointProvider):
                 manifest=hashed.manifest,
                 encoded=hashed.encoded,
                 marks=hashed.marks,
-                is_shared=is_shared,
             )
         )
         self._offers[trip.job] = transfer_id, location
@@ -198,16 +180,7 @@ class CheckpointSender(CheckpointProvider):
             data_bytes=hashed.manifest.content_bytes,
             entries_count=len(hashed.manifest.entries),
             token=token,
-            is_shared=is_shared,
         )
-
-    async def _is_seen_by(self, job: Job, to: NodeId) -> bool:
-        """Verify a stopped job's shared checkpoint; return False if the node has no such check."""
-        try:
-            await self._preflight.check_shared(job, to, should_flush=True, is_final=True)
-        except PreflightUnsupported:
-            return False
-        return True
 
     async def expected_bytes(self, job: Job) -> int | None:
         """Estimate the size of the files to transfer; None if unknown."""

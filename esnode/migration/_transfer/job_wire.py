@@ -21,7 +21,7 @@ from cluster.rack.migration.messages import (
     WORK_BYTES_MAX,
     printable,
 )
-from esnode.readings.older_agents import _is_spec_rejection
+from esnode.readings.uncoded_text import _is_spec_rejection
 from esnode.runtime._user_folders import check_user_files
 from esnode.runtime.decoding import convert
 from esnode.workloads._model.caller import FILES_MAX, caller_process
@@ -37,9 +37,8 @@ from esnode.workloads._process.runnable import PATHS_MAX, named_paths
 MOVES_MAX = 8
 """How many of a job's latest migration times are sent."""
 _FORMAT = 1
-_CONTAINERS_SINCE = (0, 6)
 _CONTAINER_KEY = "owns_container"
-"""Agents before 0.6.0 cannot stop a container. They refuse a spec with this unknown field."""
+"""Agents up to 0.11.0 add this key to the spec of a container job, also in stored backups."""
 _ID_MAX = 2**32 - 2
 _GROUPS_MAX = 1024
 _NAME_CHARACTERS_MAX = 256
@@ -65,7 +64,7 @@ class MigratingJob:
     is_room_wanted: bool = False
     """No node has free capacity, so the destination should preempt for this job."""
     history: JobHistory | None = None
-    """None if the source's agent is older than 0.3.0."""
+    """None for a job that has never run."""
     versions: Versions = field(default_factory=dict)
     """The versions of the job's files that the destination may have."""
 
@@ -87,7 +86,7 @@ def encode_job(
         moved.append(now_unix_seconds)
     document = {
         "format": _FORMAT,
-        "spec": _spec_document(job.spec),
+        "spec": document_of(job.spec),
         "uid": owner.uid,
         "gid": owner.gid,
         "groups": list(owner.groups),
@@ -138,18 +137,10 @@ def with_history(work: bytes, job: Job) -> bytes:
         return work
 
 
-def why_newer_agent_is_needed(spec: JobSpec, *, since: tuple[int, int] = (0, 0)) -> str:
-    """Return why older agents refuse a job that uses one of the later features.
-
-    Fields from before the release `since` do not count, for an agent that may well have them.
-    """
+def why_newer_agent_is_needed(spec: JobSpec) -> str:
+    """Return why an agent of an earlier release refuses a job; empty if none would."""
     key = newest_field(spec)
-    if container_command(spec.command) and (key is None or key.since <= _CONTAINERS_SINCE):
-        return "the agent needs an upgrade to stop a container"
-    if key is None or key.since < since:
-        return ""
-    feature = f"an absolute {key.path}" if key.path == "checkpoint.path" else f"`{key.path}`"
-    return f"the agent needs an upgrade for {feature}"
+    return "" if key is None else f"the agent needs an upgrade for `{key.path}`"
 
 
 def explain_refusal(reason: str, spec: JobSpec) -> str:
@@ -157,10 +148,6 @@ def explain_refusal(reason: str, spec: JobSpec) -> str:
     if not _is_spec_rejection(reason):
         return reason
     return why_newer_agent_is_needed(spec) or reason
-
-
-def _spec_document(spec: JobSpec) -> dict[str, Any]:
-    return document_of(spec) | ({_CONTAINER_KEY: True} if container_command(spec.command) else {})
 
 
 def _spec_of(document: object) -> JobSpec:

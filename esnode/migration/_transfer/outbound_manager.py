@@ -193,10 +193,7 @@ class OutboundManager:
             JobRefused: the job cannot migrate.
         """
         job = self.work.job_table.get(job.id) or job  # the job may have started since the search
-        refusal = self.refusal_reason(job)
-        if any(peer.node_id == to and peer.has_expired for peer in self.peers.others()):
-            refusal = refusal or EXPIRED
-        if refusal:
+        if refusal := self.refusal_reason(job) or self._why_not_to(to):
             raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
         if not may_overlap(job):
             return await self._send(job, to, cause, reason, by, is_room_wanted=is_room_wanted)
@@ -206,6 +203,15 @@ class OutboundManager:
             return await self._send(copy, to, cause, reason, by, is_room_wanted=is_room_wanted)
         finally:
             self.copies.placing.pop(copy.id, None)  # a concurrent request may have removed it
+
+    def _why_not_to(self, node_id: NodeId) -> str:
+        """Return why no job may migrate to a node; empty if jobs may."""
+        peer = next((peer for peer in self.peers.others() if peer.node_id == node_id), None)
+        if peer is None:
+            return ""
+        if peer.why_unsupported:
+            return f"{peer.name}: {peer.why_unsupported}"
+        return EXPIRED if peer.has_expired else ""
 
     async def _send(
         self, job: Job, to: NodeId, cause: str, reason: str, by: str, *, is_room_wanted: bool

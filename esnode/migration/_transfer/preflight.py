@@ -21,19 +21,17 @@ from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import (
     decode_job,
     encode_for_check,
-    why_newer_agent_is_needed,
+    explain_refusal,
 )
 from esnode.migration._transfer.shared_directory import RecentFile, probe, shared_directory
 from esnode.migration.checkpoints.errors import CheckpointRefused, escape_name
-from esnode.migration.checkpoints.shared_storage import SYNC_SECONDS
+from esnode.migration.checkpoints.flushing import SYNC_SECONDS
 from esnode.runtime._user_folders import files_deadline
 from esnode.workloads._model.job import Job
 
 PREFLIGHT_RPC = "job-preflight/1"
 PROBE_SECONDS = 8.0
 """Below the timeout of a peer request."""
-_FIRST_RELEASE = (0, 6)
-"""The first release whose agents answer these checks."""
 PROBES_MAX = 4
 """Concurrent probe processes, for each of the two roles."""
 VISIBLE_SECONDS = 65.0
@@ -41,10 +39,6 @@ VISIBLE_SECONDS = 65.0
 RETRY_SECONDS = 0.5
 CLOCK_SKEW_SECONDS = 300.0
 """Allowance for the clock of a file server, which dates the files."""
-
-
-class PreflightUnsupported(Exception):
-    """The destination's agent is older than 0.6.0."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -68,7 +62,7 @@ class Response(msgspec.Struct, frozen=True):
 
 
 class PreflightClient:
-    """The source's side. A check raises `CheckpointRefused` or `PreflightUnsupported`."""
+    """The source's side. A check raises `CheckpointRefused`."""
 
     def __init__(self, peers: MigrationPeers) -> None:
         self._peers = peers
@@ -79,24 +73,19 @@ class PreflightClient:
         assert job.spec is not None
         try:
             await self._ask(to, Request(await _encode(job, saved_bytes)))
-        except PreflightUnsupported:
-            if reason := why_newer_agent_is_needed(job.spec, since=_FIRST_RELEASE):
-                raise CheckpointRefused(reason) from None
-            raise
+        except CheckpointRefused as refused:
+            raise CheckpointRefused(explain_refusal(str(refused), job.spec)) from None
 
     async def takes_workdir(self, to: NodeId) -> bool:
-        """Return whether the node can restore a whole private directory."""
-        try:
-            return (await self._response(to, Request(""))).takes_workdir
-        except PreflightUnsupported:
-            return False
+        """Return whether the node can restore a whole private directory. 0.11.0 cannot."""
+        return (await self._response(to, Request(""))).takes_workdir
 
     async def check_shared(
         self, job: Job, to: NodeId, *, should_flush: bool, is_final: bool = False
     ) -> None:
         """Check admission and shared storage. `is_final`: the job has stopped for the move."""
         assert job.spec is not None
-        await self.check_admission(job, to, 0)  # so that an older agent causes no marker
+        await self.check_admission(job, to, 0)  # so that a refused job causes no marker
         differing = await self._compare(job, to, should_flush=should_flush, is_final=is_final)
         deadline = trio.current_time() + (VISIBLE_SECONDS if is_final else 0.0)
         while differing:
@@ -148,7 +137,7 @@ class PreflightClient:
             return msgspec.json.decode(answer, type=Response)
         except PeerRequestFailed as failed:
             if failed.is_refused:
-                raise PreflightUnsupported from None
+                return Response(refusal=str(failed))
             raise CheckpointRefused(str(failed)) from None
         except (msgspec.DecodeError, ValueError, RecursionError):
             raise CheckpointRefused("invalid response from the destination") from None

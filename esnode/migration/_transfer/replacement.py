@@ -388,7 +388,7 @@ def _read(data: bytes) -> ServerStatus:
         case (1, str() as phase, str() as reason, bytes() as to_node, *more) if (
             phase in phases and len(to_node) in (0, KEY_ID_BYTES)
         ):
-            name = more[0] if more else ""  # older agents omit this field
+            name = more[0] if more else ""
             heir = JobId(read_job(name)) if isinstance(name, str) and name else None
             reason = printable(reason[:LINE_CHARACTERS_MAX])
             to = NodeId(to_node) if to_node else None

@@ -65,8 +65,6 @@ class CheckpointOffer:
     encoded: bytes
     marks: Mapping[str, FileFingerprint]
     """File fingerprints at hashing time, to detect later changes."""
-    is_shared: bool = False
-    """The files are on shared storage, so only the manifest is served."""
 
 
 class _Parts:
@@ -128,10 +126,6 @@ class CheckpointServer:
                 case ManifestRange(offset_bytes=begin, size_bytes=size):
                     parts = _Parts(offer.encoded[begin : begin + size])
                     self.sent_bytes_total += len(offer.encoded[begin : begin + size])
-                case Pieces() if offer.is_shared:
-                    raise PeerFault(
-                        "the checkpoint is on shared storage; only its manifest is served"
-                    )
                 case Pieces() as pieces:
                     read = partial(_read, offer, pieces)
                     try:

@@ -161,7 +161,7 @@ class CheckpointWriter:
                     contextlib.suppress(FileExistsError),
                 ):
                     os.symlink(entry.target, name, dir_fd=folder)
-        check_same_names(self._tree, self.manifest)
+        _check_same_names(self._tree, self.manifest)
         sync_file_system(self._tree)
 
 
@@ -178,15 +178,15 @@ def _take(left: deque[memoryview], size_bytes: int) -> list[memoryview]:
     return taken
 
 
-def check_same_names(place: TreeLocation, manifest: Manifest, owner_id: int | None = None) -> None:
-    """Compare names, types, sizes and links with the manifest, and check `owner_id` if given.
+def _check_same_names(place: TreeLocation, manifest: Manifest) -> None:
+    """Compare names, types, sizes and links with the manifest.
 
     Raises:
         ManifestMismatch: an entry differs.
     """
     place = replace(place, is_workdir=manifest.is_workdir)
     expected = {entry.path: _shape(entry) for entry in manifest.entries}
-    actual = {entry.path: _shape(entry) for entry in scan_tree(place, owner_id).found}
+    actual = {entry.path: _shape(entry) for entry in scan_tree(place, None).found}
     for path in (*expected, *actual):
         if expected.get(path) != actual.get(path):
             where = escape_name(f"{place}/{path}")

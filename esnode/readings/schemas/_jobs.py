@@ -101,8 +101,8 @@ class CheckpointProgress(TypedDict):
 
     summary: str | None
     """`status` and `warnings` in one line."""
-    status: NotRequired[str]
-    warnings: NotRequired[list[str]]
+    status: str
+    warnings: list[str]
     verdict: NotRequired[Literal["exact", "approximate", "starts_over"] | None]
     """How the job would continue after a stop; null if unknown, as after a failure."""
     verdict_reason: NotRequired[str | None]
@@ -457,7 +457,7 @@ class JobCheck(TypedDict):
     is_impossible: bool
     reason: str
     asked: str
-    is_program_missing: NotRequired[bool]
+    is_program_missing: bool
     able: list[str]
     unable: dict[str, str]
     unknown: dict[str, str]
@@ -478,7 +478,6 @@ class JobLocation(JobIdentity):
     earlier_attempts: NotRequired[int]
     is_recovered: NotRequired[bool]
     user: NotRequired[str]
-    """Empty if the node's agent is older than 0.9.0."""
     node: str
     node_name: str
 

@@ -192,7 +192,7 @@ class DrainStepRow(TypedDict):
     name: str
     destination: str
     detail: str
-    is_external: NotRequired[bool]
+    is_external: bool
     """Whether this is a GPU that work outside esnode and its scheduler uses."""
 
 

@@ -56,7 +56,7 @@ class PolicyRuleState(PolicyOnGpu):
     profile: str
     severity: str
     action: str
-    is_alert: NotRequired[bool]
+    is_alert: bool
     state: str
     detail: str
 

@@ -197,7 +197,7 @@ class FilesystemRow(TypedDict):
     device: str
     fstype: str
     size_bytes: int
-    free_bytes: NotRequired[int]
+    free_bytes: int
     available_bytes: int
 
 

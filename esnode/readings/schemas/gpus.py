@@ -24,14 +24,14 @@ class GpuRow(TypedDict):
     jobs: list[str]
     """The names of the jobs, pods and other workloads that use the GPU."""
     job_ids: NotRequired[list[str]]
-    """The IDs of those that `/v1/cluster/jobs` lists. Agents before 0.7.0 omit these three."""
+    """The IDs of those that `/v1/cluster/jobs` lists."""
     users: NotRequired[list[str]]
     """Their users, where known. A pod's user is its namespace."""
     unused_seconds: NotRequired[int | None]
     """How long its holder has left the GPU unused; 0 until that lasts a minute."""
     availability: NotRequired[str]
     """``free`` if a job could start on the GPU now; else ``in_use``, ``reserved`` (for a waiting
-    job) or ``closed``. Agents before 0.8.0 omit it."""
+    job) or ``closed``. Absent if unknown."""
     why_not_free: NotRequired[str | None]
     """Why a reserved or closed GPU takes no job."""
     is_ignored: NotRequired[bool]

@@ -14,10 +14,10 @@ from esnode.inputs._ranges import range_list
 from esnode.readings._job_states import OPEN_PHASES, JobState
 from esnode.readings._routes.jobs import NODE_JOBS
 from esnode.readings._routes.migration import DRAIN_PLAN, JOBS_THAT_STAY, MIGRATIONS, SCHEDULER
-from esnode.readings.older_agents import _is_external, migration_cause
 from esnode.readings.schemas._jobs import JobSummary
 from esnode.readings.schemas._migrations import DrainStepRow, StoppedJob
 from esnode.readings.schemas.cluster import MemberStatus
+from esnode.readings.uncoded_text import migration_cause
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._base.errors import InvalidRequest, TimedOut
 from esnode.sdk._base.nodes import find_node, node_id_of
@@ -288,7 +288,7 @@ def _unmovable_work(endpoint: AgentEndpoint, node: MemberStatus) -> list[DrainSt
         plan = fetch(endpoint, DRAIN_PLAN, node["id"])
     except (AgentRefused, AgentUnreachable):
         return None
-    return [step for step in plan["jobs"] if _is_external(step)]
+    return [step for step in plan["jobs"] if step["is_external"]]
 
 
 def _scheduler_obstacles(endpoint: AgentEndpoint, node: MemberStatus) -> list[str]:

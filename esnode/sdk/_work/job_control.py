@@ -18,8 +18,8 @@ from esnode.readings._routes.jobs import (
     STOP_JOB,
     SUBMIT_JOB,
 )
-from esnode.readings.older_agents import _rejects_field, is_program_missing
 from esnode.readings.schemas._jobs import CancelledJob, ClusterJob, JobCheck, JobDocument
+from esnode.readings.uncoded_text import _rejects_field
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._base.errors import (
     InvalidRequest,
@@ -333,7 +333,7 @@ def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec) -> JobCheck | None:
         return fetch(
             endpoint, CHECK_JOB, body={"spec": document_of(spec)}, timeout_seconds=_CHECK_SECONDS
         )
-    except (AgentRefused, AgentUnreachable):  # an older agent, or the submission fails too
+    except (AgentRefused, AgentUnreachable):  # the submission reports any lasting error
         return None
 
 
@@ -365,7 +365,7 @@ def _check_feasible(result: JobCheck, spec: JobSpec) -> list[str]:
     if reason:
         return [reason]
     warnings = [f"placement: {result['placement_error']}"] if result["placement_error"] else []
-    if is_program_missing(result):
+    if result["is_program_missing"]:
         choice = f"--node {result['able'][0]}"
         warnings.append(f"on this node, {no_program}; add {choice} so that it cannot start here")
     if warning := result.get("folder_warning"):

@@ -9,8 +9,7 @@ Terms:
 - A job's *epoch* is the generation of its ownership. It rises when the job changes nodes.
 """
 
-import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING
 
@@ -19,7 +18,6 @@ from cluster.base.structs import dataclass
 from esnode.readings._job_states import OWNED_PHASES, JobState, Phase
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.jobs import LOCATE_JOB
-from esnode.readings.older_agents import _held_backup, _is_unknown_route
 from esnode.readings.schemas._jobs import ClusterJob, JobIdentity, JobLocation
 from esnode.readings.schemas._migrations import JobTrace
 from esnode.sdk._base.errors import Rejected, Unreachable
@@ -117,20 +115,6 @@ def note_other_user(session: Session, job: JobIdentity) -> None:
         session.note(f"job {job['id']} ({job['name']}) belongs to {user}")
 
 
-@contextlib.contextmanager
-def explain_if_older(job: LocatedJob, action: str) -> Iterator[None]:
-    """Replace an older agent's refusal of a route that it lacks with the remedy."""
-    from esnode.client import AgentRefused
-
-    try:
-        yield
-    except AgentRefused as refused:
-        if not _is_unknown_route(refused.status, refused.code, str(refused)):
-            raise
-        node = job.owner.name or "this node"
-        raise Rejected(f"the agent of {node} needs an upgrade to {action}") from None
-
-
 def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[ClusterJob]:
     """Return the matching jobs whose node is down, and which are known from their backups."""
     return _held_among(_all_jobs(endpoint), text)
@@ -156,7 +140,7 @@ def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
     jobs = _all_jobs(endpoint)
     for job in _held_among(jobs, text):
         state = job.get("stopped_state", "queued or running")
-        backup = _held_backup(job)
+        backup = job["backup"]
         holder = "" if backup["is_unprotected"] else "a peer has its spec; "
         raise Unreachable(
             f"job {job['id']} ({job['name']}) is on {job['node_name']}, which is unreachable",
@@ -239,7 +223,7 @@ def search_jobs(
     try:
         response = fetch(endpoint, LOCATE_JOB, query={"job": text}, timeout_seconds=LOCATE_SECONDS)
     except AgentRefused as refused:
-        if refused.status == 404 or refused.code == "no-cluster":  # 404: an older agent
+        if refused.code == "no-cluster":
             return local, ""
         raise
     unreachable = ", ".join(f"{name} ({why})" for name, why in response["unreachable"].items())
@@ -303,14 +287,10 @@ def _meant_jobs(
     has_own_active = any(
         user_of(record) == caller and record["phase"] in OWNED_PHASES for record in named
     )
-    lacks_users = not all(map(user_of, named))  # older agents name them only in their lists
-    if lacks_users or (named and has_silent_nodes and not has_own_active):
+    if named and has_silent_nodes and not has_own_active:
         listed = _all_jobs(endpoint)
-        users = {job["id"]: job["user"] for job in listed}
-        for record in named:
-            record["user"] = user_of(record) or users.get(record["id"], "")
         held = {job["id"] for job in _held_among(listed, text) if job["user"] == caller}
-        if held and not has_own_active:
+        if held:
             return [record for record in named if record["id"] in held]
     return matching_jobs(records, text, caller=caller)
 

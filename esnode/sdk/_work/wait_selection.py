@@ -204,7 +204,7 @@ def _own_jobs(
     try:
         listing = _list_all_nodes(session, deadline_seconds)
     except AgentRefused as refused:
-        if names and (refused.status == 404 or refused.code == "no-cluster"):  # an older agent
+        if names and refused.code == "no-cluster":
             return [], []
         raise
     if warning := listing.get("warning"):  # without its peers, the agent has no backups either

@@ -11,7 +11,7 @@ from dataclasses import field
 from cluster.base.structs import dataclass, replace
 from esnode.readings._job_states import LIVE_PHASES, OWNED_PHASES
 from esnode.readings._job_states import Phase as Phase
-from esnode.readings.older_agents import start_error
+from esnode.readings.uncoded_text import start_error
 from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.own_port import lacks_port, url_with_port

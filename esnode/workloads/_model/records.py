@@ -100,7 +100,7 @@ class Submitted(Record):
     replaces: str = ""
     """The local job that this job will replace on another node; empty if none."""
     history: JobHistory | None = None
-    """None for a new job, and for a job from an agent older than 0.3.0."""
+    """None for a new job, and in records before 0.3.0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from typing import Any, cast
 from cluster.base.structs import dataclass
 from esnode.config.values import one_of, parse_duration_seconds
 from esnode.inputs.reserve import RESERVE_FORM, Reserve, parse_reserve
+from esnode.readings.releases import OLDEST_SUPPORTED
 from esnode.workloads._model import spec_values as values
 from esnode.workloads._model.own_port import lacks_port
 from esnode.workloads._model.time_limits import parse_time_limit
@@ -38,8 +39,8 @@ class SpecKey:
     since: tuple[int, int] = _FIRST_RELEASE
     """The first release with this field. Older agents refuse a job that sets the field."""
     stored_as: str = ""
-    """The environment variable that holds a later field in the journal, which older agents would
-    reject for an unknown field after a rollback. Empty if they can read the value."""
+    """The environment variable that holds a later field in the journal, where an earlier release
+    would reject an unknown field after a rollback. Empty if the field is stored under its name."""
     stored_unit: str = ""
     """The unit that follows the value in that variable."""
     is_later_value: Callable[[Any], bool] | None = None
@@ -436,8 +437,12 @@ KEYS: dict[str, SpecKey] = {key.path: key for key in map(_spec_key, fields(JobSp
 
 
 def newest_field(spec: JobSpec) -> SpecKey | None:
-    """Return the field that needs the latest release; None if every release can run the job."""
-    used = [key for key in KEYS.values() if key.needs_later_release(getattr(spec, key.attribute))]
+    """Return the field that needs the latest release; None if every supported one has them all."""
+    used = [
+        key
+        for key in KEYS.values()
+        if key.since > OLDEST_SUPPORTED and key.needs_later_release(getattr(spec, key.attribute))
+    ]
     return max(used, key=lambda key: key.since, default=None)
 
 

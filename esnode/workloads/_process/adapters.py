@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 from cluster.base.structs import dataclass
-from esnode.readings.older_agents import start_error
+from esnode.readings.uncoded_text import start_error
 from esnode.workloads._model.checkpoint_evidence import TrainingProgress
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job

@@ -99,7 +99,7 @@ class QueueReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     """Jobs that have just left, each with its new node's ID. That node's report may be later."""
     groups: Annotated[tuple[Group, ...], msgspec.Meta(max_length=GROUPS_MAX)] = ()
     allows_backfill: bool = False
-    """False from older agents, and where a holder could start at any time, by preemption."""
+    """False where a holder could start at any time, by preemption."""
     outside_gpus: Annotated[
         tuple[tuple[_Text, _Count], ...], msgspec.Meta(max_length=USERS_MAX)
     ] = ()
@@ -129,10 +129,8 @@ class Envelope(msgspec.Struct, frozen=True, omit_defaults=True):
     """Of the receiver's report, as far as the sender has it."""
     report: QueueReport | None = None
     """Omitted if the receiver has this version already."""
-    held_gpu_count: _Count = 0
-    """The receiver's GPUs that the sender's jobs wait for, so that it shows them as reserved."""
     holds: Annotated[tuple[Hold, ...], msgspec.Meta(max_length=GROUPS_MAX)] = ()
-    """The same by job. Agents before 0.9.0 send and read only the count."""
+    """The receiver's GPUs that the sender's jobs wait for, so that it shows them as reserved."""
 
 
 _DECODER = msgspec.json.Decoder(Envelope)

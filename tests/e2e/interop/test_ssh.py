@@ -20,7 +20,6 @@ from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_note
 from esnode.runtime.clock import unix_seconds
 from tests.compat.racks import eventually
-from tests.compat.release import install
 from tests.support.builders.profiles import ALWAYS, policy
 from tests.support.harness.agents import (
     REPOSITORY,
@@ -375,16 +374,6 @@ def test_failure_is_one_line(laptop, command, target, login, code, message):
     words = (*command.split(), f"--socket=ssh://{target}")
 
     assert message in laptop.error(*words, code=code, within=laptop.sshd.mounts)  # without DNS
-
-
-@pytest.mark.slow
-def test_older_esnode_on_the_node_works_or_says_so(laptop, tmp_path_factory):
-    laptop.login(f"PYTHONPATH={install(tmp_path_factory.mktemp('r'), '0.2.0').path}")
-    assert "esnode on node is too old for --socket" in laptop.error("nodes", NODE, code=3)
-
-    laptop.login(f"PYTHONPATH={install(tmp_path_factory.mktemp('r'), '0.3.0').path}")
-    assert TWO in laptop.run("nodes", NODE, code=(0, 1)).stdout
-    assert "esnode on node is too old" in laptop.error("events", "--follow", NODE, code=3)
 
 
 def test_library_shares_one_connection_between_threads_and_reconnects(laptop, monkeypatch):

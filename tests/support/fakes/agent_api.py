@@ -34,7 +34,7 @@ class FakeAgent:
     """A fake agent's responses, and the requests that it has received."""
 
     answers: dict[str, Answer | Callable[[], Answer]] = field(default_factory=dict)
-    """The responses by path and query. Any other path gives 404, as an older agent would."""
+    """The responses by path and query. Any other path gives 404."""
     orders: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
     records: list[SignedRecord] = field(default_factory=list)
     authority: TrustedAuthority | None = None
@@ -66,6 +66,8 @@ class FakeAgent:
             path = path.partition("?")[0]
         if path == "/v1/cluster/operator-log" and self.authority is not None:
             return 200, self._log_document()
+        if path.startswith("/v1/control/jobs/locate?") and path not in self.answers:
+            return 409, {"error": "the node is not in a cluster", "code": "no-cluster"}
         given = self.answers.get(path, (404, {"error": "no such route; GET / lists them"}))
         return given() if callable(given) else given
 

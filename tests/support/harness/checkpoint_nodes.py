@@ -59,12 +59,12 @@ class Wire:
 
     serving: CheckpointServer | None = None
     preflight: PreflightServer | None = None
-    """None imitates a destination older than 0.6.0, which has no preflight checks."""
+    """None imitates a destination of 0.11.0 that accepts every job, but no private directory."""
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         if kind == PREFLIGHT_RPC:
             if self.preflight is None:
-                raise PeerRequestFailed("unknown request", is_refused=True)
+                return b"{}"
             return b"".join(await self.preflight.answer(RequestingPeer(SOURCE), body))
         assert self.serving is not None
         try:
@@ -189,6 +189,5 @@ def fetch_of(job: Job, checkpoint: Checkpoint) -> FetchCheckpoint:
         data_bytes=checkpoint.data_bytes,
         entries_count=checkpoint.entries_count,
         token=checkpoint.token,
-        is_shared=checkpoint.is_shared,
     )
     return FetchCheckpoint(source=SOURCE, stage=stage)

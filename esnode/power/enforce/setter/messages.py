@@ -28,7 +28,6 @@ from esnode.readings.limits import (
     LimitRefused,
     LimitWritten,
 )
-from esnode.readings.older_agents import absence_code
 
 VERSION = 1
 DEVICES_MAX = 128
@@ -399,7 +398,7 @@ def _read_absence(item: Document) -> Absence:
     what = _text(item, 0, NAME_MAX)
     reason = _text(item, 1, TEXT_MAX)
     code = item[2] if len(item) > 2 and isinstance(item[2], str) else ""
-    return Absence(what=what, reason=reason, code=absence_code(code[:NAME_MAX], reason))
+    return Absence(what=what, reason=reason, code=code[:NAME_MAX])
 
 
 def _read_envelope(data: bytes) -> tuple[int, Document]:

@@ -269,13 +269,14 @@ def test_why_gives_a_queued_jobs_cluster_wide_reason(agent: FakeAgent) -> None:
 
 
 def test_why_gives_the_speed_under_the_jobs_own_limit(agent: FakeAgent) -> None:
-    list_job(agent, why="own power limit 250 W per GPU", speed_ratio=0.46)
+    list_job(agent, why="own power limit 250 W per GPU", speed_ratio=0.46, has_own_limit=True)
     row = {"name": "counter", "slowdown_ratio": 0.0, "present_slowdown_ratio": 0.0}
     report = {"schema": "esnode.report/1", "rows": [row], "unreachable": {}}
     agent.answers[f"/v1/report?job={JOB}"] = (200, report)
 
     assert run("why", "counter").stdout.splitlines()[:2] == [
-        "counter runs at 46% of its full speed (estimated): own power limit 250 W per GPU",
+        "counter runs at 46% of the speed that it asked for (estimated): "
+        "own power limit 250 W per GPU",
         "Other power limits have not slowed counter.",
     ]
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.client import AgentEndpoint, AgentForbids, follow, request_document
+from esnode.client import AgentEndpoint, AgentForbids, AgentRefused, follow, request_document
 from esnode.connection import ConnectionFailed, relay_client
 from esnode.connection.channel import SharedChannel
 from esnode.connection.relay_client import ConnectPolicy, Relay
@@ -111,6 +111,14 @@ def test_lost_connection_says_that_a_change_may_have_applied():
             request_document(endpoint, "/", schema="", order={})  # never sent
 
 
+def test_relay_that_rejects_the_greeting_is_too_old():
+    ours, theirs = socket.socketpair()
+    theirs.sendall(b'{"error": "AgentRefused", "line": "invalid request", "fields": {}}\n')
+
+    with theirs, pytest.raises(AgentRefused, match="esnode on n1 is too old"):
+        Relay(lambda _: SocketChannel(ours), "n1", ConnectPolicy())
+
+
 def test_silent_connection_ends_a_stream(monkeypatch):
     for name in ("PING_SECONDS", "TRANSIT_SECONDS", "TIMEOUT_SECONDS"):
         monkeypatch.setattr(relay_client, name, 0.01)
@@ -132,10 +140,10 @@ def test_any_banner_is_skipped(banner):
 
 @settings(max_examples=examples(50))
 @given(JSON.map(lambda value: json.dumps(value).encode()) | st.binary(max_size=10))
-def test_server_answers_a_request_of_0_3_0_after_any_line(line):
+def test_server_answers_a_greeting_after_any_line(line):
     agent = AgentEndpoint(base_url="", relay=lambda a: a | {"text": ""}, relay_stream=lambda a: [])
     sink = io.BytesIO()
 
-    serve(io.BytesIO(line + b'\n{"path": "/last", "schema": ""}\n'), sink, lambda path: agent)
+    serve(io.BytesIO(line + b'\n{"hello": 2}\n'), sink, lambda path: agent)
 
-    assert b'{"document": {"path": "/last"' in sink.getvalue()
+    assert b'{"hello": 2}' in sink.getvalue()

@@ -213,7 +213,7 @@ def test_a_gpu_under_a_power_brake_is_marked(backend):
 
 @pytest.mark.parametrize(
     ("level", "celsius", "expected"),
-    [("ok", 84, "ok"), ("hot", 72, "critical"), (None, 84, "critical"), (None, None, "ok")],
+    [("ok", 84, "ok"), ("hot", 72, "critical"), (None, None, "ok")],
 )
 def test_gpu_is_hot_by_the_agents_level(level, celsius, expected):
     gpu = {"up": True, "thermal_level": level, "temperature_celsius": celsius}
@@ -543,7 +543,12 @@ def test_node_draw_is_one_figure_while_the_meter_is_late(backend):
 async def test_small_terminal_shows_model_fan_temperature_and_job(backend):
     gpu = backend.documents["/status"]["gpus"][0]
     gpu["fan_percent"] = 47
-    listed = {"uuid": gpu["uuid"], "temperature_celsius": 87, "jobs": ["train"]}
+    listed = {
+        "uuid": gpu["uuid"],
+        "temperature_celsius": 87,
+        "thermal_level": "hot",
+        "jobs": ["train"],
+    }
     backend.documents |= {"/v1/cluster": cluster_of(3), "/v1/cluster/gpus": {"gpus": [listed]}}
     async with piloted(backend, (80, 24)) as console:
         await console.sees("/ Overview", "H100", "THROTTLE")

@@ -21,7 +21,7 @@ from esnode.power.enforce.setter.messages import RangesListed, decode_reply, enc
 from esnode.power.governor import report_effect
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.host import Absence
-from esnode.readings.older_agents import cause_code, event_code, has_own_limit
+from esnode.readings.uncoded_text import cause_code, event_code
 
 OLD_EVENTS = [
     ("power", "rack:r01: emergency power throttle is now 40.0%: n1 measured", "throttle-changed"),
@@ -72,8 +72,6 @@ def test_code_wins_over_wording_and_an_unknown_code_is_kept():
     assert event_type(event | {"step": "relocated", "reason": ""}) == "migration"
     assert merge({"n1": [stored(event | {"code": "newer"})]})[0]["code"] == "newer"
     assert cause_code({"code": "newer", "evidence": "by an efficiency policy"}) == "newer"
-    assert not has_own_limit({"has_own_limit": False, "why": "own power limit 300 W"})
-    assert has_own_limit({"has_own_limit": None, "why": "own power limit 300 W"})
 
 
 @pytest.mark.parametrize("flag", [None, False, True])
@@ -87,11 +85,9 @@ def test_own_limit_flag_survives_the_wire(flag):
     assert decode_job_list(encode_job_list([job], 0)) == ([job], 0)
 
 
-@pytest.mark.parametrize(
-    ("reason", "code"), [("reworded", "nvml-missing"), ("libnvidia-ml.so.1 not found: none", "")]
-)
-def test_missing_library_is_recognized_from_a_new_or_an_older_power_helper(reason, code):
-    reply = RangesListed(ranges=(), absent=(Absence(what="limits:gpu", reason=reason, code=code),))
+def test_missing_library_is_recognized_by_its_code():
+    absence = Absence(what="limits:gpu", reason="reworded", code="nvml-missing")
+    reply = RangesListed(ranges=(), absent=(absence,))
 
     assert decode_reply(encode_reply(reply)).absent[0].code == "nvml-missing"
 

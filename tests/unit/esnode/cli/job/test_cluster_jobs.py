@@ -56,9 +56,9 @@ def test_jobs_list_shows_nodes_and_names_unreachable_ones(
     done = machine.esnode("jobs")
 
     assert done.stdout.splitlines() == [
-        "JOB       NAME   NODE    STATE   USER  PRIO  GPUS  AGE  REASON",
-        "000train  train  n1      queued  ada      4     -  -    needs 2 GPUs",
-        "000serve  serve  gpu-02  queued  ada      4     -  -",
+        "JOB       NAME   NODE    STATE   USER  PRIO  GPUS  AGE  WATTS  SPEED  REASON",
+        "000train  train  n1      queued  ada      4     -  -        -      -  needs 2 GPUs",
+        "000serve  serve  gpu-02  queued  ada      4     -  -        -      -",
     ]
     assert done.stderr.splitlines() == [
         "gpu-02 has 12 more: run `esnode jobs --local` on that node",
@@ -112,7 +112,7 @@ def test_terminal_shows_the_front_of_a_long_queue_and_each_users_first_job(monke
 
     header, *rows, next_step = cluster_jobs.job_table(jobs).splitlines()
 
-    assert header.split() == ["JOB", "NAME", "NODE", "STATE", "USER", "GPUS", "AGE", "POS", "START"]
+    assert " ".join(header.split()) == "JOB NAME NODE STATE USER GPUS AGE WATTS SPEED POS START"
     assert [row.split()[1] for row in rows[-2:]] == ["sweep15", "thesis"]
     assert next_step == "24 more waiting: `esnode jobs --wide` lists them"
     assert len(cluster_jobs.job_table(jobs, is_wide=True).splitlines()) == 41

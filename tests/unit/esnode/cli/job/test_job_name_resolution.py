@@ -48,15 +48,16 @@ def test_ambiguous_job_name_lists_the_candidate_ids(
 
 @pytest.fixture
 def cluster(monkeypatch):
-    def make(*places, is_older=False):
+    def make(*places):
         """Return jobs named `train`, each given as "USER PHASE NODE". The caller is ada, on n1."""
         rows = [
             job(f"0{number}", phase, "train")
             | {"user": user, "node": node, "node_name": node, "state": phase}
             | {"epoch": 1, "to_node": "", "submitted_at": None, "why": ""}
+            | ({"backup": {"is_unprotected": False, "advice": ""}} if phase == "held" else {})
             for number, (user, phase, node) in enumerate(map(str.split, places))
         ]
-        found = [row | {"user": ""} if is_older else row for row in rows if row["phase"] != "held"]
+        found = [row for row in rows if row["phase"] != "held"]
         down = {row["node"]: "down" for row in rows if row["phase"] == "held"}
         answers = {
             "/v1/jobs": {"jobs": [row for row in rows if row["node"] == "n1"]},
@@ -73,7 +74,6 @@ def cluster(monkeypatch):
     return make
 
 
-@pytest.mark.parametrize("is_older", [False, True])
 @pytest.mark.parametrize(
     ("places", "step"),
     [
@@ -83,8 +83,8 @@ def cluster(monkeypatch):
         (("bob running n1", "cy running n2"), "cancel job 00 of bob"),
     ],
 )
-def test_name_means_the_callers_job_on_any_node(cluster, places, step, is_older):
-    assert plan_stop(cluster(*places, is_older=is_older), "train", "cancel", "").steps == (step,)
+def test_name_means_the_callers_job_on_any_node(cluster, places, step):
+    assert plan_stop(cluster(*places), "train", "cancel", "").steps == (step,)
 
 
 @pytest.mark.parametrize("error", [NotAllowed("no access"), PermissionError(13, "no access")])

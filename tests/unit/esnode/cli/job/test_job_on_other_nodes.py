@@ -321,6 +321,8 @@ def test_wait_outlasts_a_restart_of_the_agent(
     lists = iter([listed, starting, listed])
     documents = iter([starting, (200, GONE)])
     agent.answers["/v1/jobs"] = lambda: next(lists)
+    standalone = {"error": "the node is not in a cluster", "code": "no-cluster"}
+    agent.answers["/v1/cluster/jobs?standalone=1&all=1"] = (409, standalone)
     agent.answers[f"/v1/jobs/{JOB}"] = lambda: next(documents)
     agent.answers[f"/v1/jobs/{JOB}/trace"] = traced("ended", "succeeded", "exit 0")
 

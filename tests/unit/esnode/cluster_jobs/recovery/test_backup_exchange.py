@@ -681,6 +681,19 @@ async def test_drained_peer_is_the_last_choice(tmp_path, autojump_clock, drained
         assert owner.sender.status(job()) == (holder, "")
 
 
+@pytest.mark.parametrize(("old", "holder"), [([HOLDER], "n3"), ([HOLDER, OTHER], "n2")])
+async def test_unsupported_peer_holds_a_backup_only_if_no_other_can(
+    tmp_path, autojump_clock, old, holder
+):
+    async with cluster(tmp_path) as (owner, *_):
+        for node in map(owner.nodes.get, old):
+            node.peer = replace(node.peer, why_unsupported="its agent is older than 0.11.0")
+        owner.put(job())
+        await trio.sleep(10)
+
+        assert owner.sender.status(job()) == (holder, "")
+
+
 async def test_job_that_already_runs_on_a_peer_is_not_recovered(tmp_path, autojump_clock):
     """A job that already runs on a peer is not recovered.
 

@@ -31,6 +31,16 @@ def test_holder_that_sees_the_checkpoint_is_preferred():
     assert (plan.to_node, plan.epoch, plan.is_signed) == (HOLDER, 1001, False)
 
 
+@pytest.mark.parametrize(("old", "new"), [(HOLDER, OTHER), (OTHER, HOLDER)])
+def test_unsupported_holder_gets_a_job_only_to_save_it(old, new):
+    def destination(*holders):
+        return plan_recovery(holders, {}, None, OFF, unsupported={old}).to_node
+
+    assert destination(held(old), held(new)) == new
+    assert destination(held(old)) == old
+    assert destination(held(old, resumes_from="checkpoint"), held(new, resumes_from="start")) == old
+
+
 def test_stopped_job_never_goes_to_a_holder_that_missed_the_stop():
     stale = held(OTHER, resumes_from="checkpoint")
 

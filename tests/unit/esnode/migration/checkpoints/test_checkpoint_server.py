@@ -20,7 +20,7 @@ from esnode.migration.checkpoints.requests import (
     is_token,
     make_token,
 )
-from esnode.migration.checkpoints.server import NO_SUCH_OFFER, CheckpointOffer
+from esnode.migration.checkpoints.server import NO_SUCH_OFFER
 from tests.support.builders.checkpoint_trees import (
     DESTINATION,
     SECRET,
@@ -68,25 +68,6 @@ async def test_server_returns_exactly_the_requested_range(bench: Bench) -> None:
     assert await ask(bench, piece()) == CONTENT[10:90_010]
     two = Pieces(pieces=piece(size_bytes=5).pieces + piece(offset_bytes=50, size_bytes=7).pieces)
     assert await ask(bench, two) == CONTENT[10:15] + CONTENT[50:57]
-    part = ManifestRange(offset_bytes=3, size_bytes=20)
-    assert await ask(bench, part) == bench.taken.encoded[3:23]
-
-
-async def test_shared_checkpoint_serves_only_its_manifest(bench: Bench) -> None:
-    offer = CheckpointOffer(
-        passage=bench.ticket.passage,
-        destination_id=DESTINATION,
-        place=bench.place,
-        manifest=bench.taken.manifest,
-        encoded=bench.taken.encoded,
-        marks=bench.taken.marks,
-        is_shared=True,
-    )
-    bench.serving.offer(offer)
-
-    with pytest.raises(PeerFault, match="is on shared storage"):
-        await ask(bench, piece())
-
     part = ManifestRange(offset_bytes=3, size_bytes=20)
     assert await ask(bench, part) == bench.taken.encoded[3:23]
 

@@ -16,7 +16,7 @@ from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.records import Ended, JobExpired, Result
 from esnode.workloads._process.adapters import AdapterFailed
 from tests.support.builders.checkpoint_trees import content_of
-from tests.support.builders.saved_checkpoints import owned, saved
+from tests.support.builders.saved_checkpoints import saved
 from tests.support.harness.agents import needs_root
 from tests.support.harness.checkpoint_nodes import CURRENT_USER, NOBODY, Node, Wire, fetch_of, read
 from tests.support.harness.hosts import until
@@ -243,52 +243,35 @@ async def test_abandoned_checkpoint_releases_its_space(
 
 @needs_root
 async def test_checkpoint_with_another_users_files_is_rejected(tmp_path: Path) -> None:
-    secrets = tmp_path / "secrets"
-    secrets.mkdir()
-    (secrets / "key").write_text("root's")
-    shared = {"workdir": str(secrets), "checkpoint": {"class": "app", "shared": True}}
     source = Node(tmp_path / "source")
+    job = source.start(source.take_in({}, owner=NOBODY))
+    work = saved(source, job, {"key": "root's"})
 
-    job = source.start(source.take_in(shared, owner=NOBODY))
     with pytest.raises(NoCheckpoint) as caught:
         await source.offer(job)
-    os.chown(secrets, NOBODY.uid, NOBODY.gid)
-    with pytest.raises(NoCheckpoint, match="secrets/key: belongs to user 0"):
+    os.chown(work, NOBODY.uid, NOBODY.gid)
+    with pytest.raises(NoCheckpoint, match="work/key: belongs to user 0"):
         await source.offer(job)
 
     assert str(caught.value) == (
-        f"cannot transfer the checkpoint: {secrets}: belongs to user 0, but the job runs as user "
+        f"cannot transfer the checkpoint: {work}: belongs to user 0, but the job runs as user "
         "65534; change its owner, or save to a directory that the job's user owns"
     )
 
 
-@needs_root
-async def test_error_does_not_leak_contents_of_another_users_directory(
-    tmp_path: Path,
-) -> None:
-    shared = tmp_path / "shared"
-    away = tmp_path / "away"
-    shared.mkdir()
-    (shared / "counter").write_text("41")
-    owned(shared, NOBODY)
-    spec = {"workdir": str(shared), "checkpoint": {"class": "app", "shared": True}}
-    source = Node(tmp_path / "source")
-    job = source.start(source.take_in(spec, owner=NOBODY))
-    checkpoint = await source.offer(job)
-    assert checkpoint is not None
-    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
-    destination.kept[job.id] = job
+async def test_hashes_of_a_shared_checkpoint_are_refused(tmp_path: Path) -> None:
+    node = Node(tmp_path / "destination")
+    job = node.take_in({"workdir": str(tmp_path), "checkpoint": {"class": "app", "shared": True}})
+    node.kept[job.id] = job
+    offered = Checkpoint(
+        digest=bytes(32), manifest_bytes=100, data_bytes=2, entries_count=1, token=bytes(32)
+    )
+    fetch = fetch_of(job, offered)
 
-    async with destination.running():
-        shared.rename(away)
-        shared.mkdir()
-        (shared / "of-root").write_text("secret")
-        output = await destination.fetch(job, checkpoint)
-        assert output.startswith(f"{shared}: belongs to user 0")
-        (shared / "of-root").unlink()
-        shared.rmdir()
-        away.rename(shared)
-        assert await destination.fetch(job, checkpoint) == ""
+    async with node.running():
+        node.receiver.fetch(replace(fetch, stage=replace(fetch.stage, is_shared=True)))
+
+        assert "upgrade the source's agent" in await node.fetch(job, offered)
 
 
 async def test_an_expired_job_leaves_only_its_results_until_its_user_deletes_them(
@@ -318,28 +301,16 @@ async def test_an_expired_job_leaves_only_its_results_until_its_user_deletes_the
     assert node.journal.folder.is_dir()
 
 
-async def test_verified_shared_checkpoint_survives_a_restart(
+async def test_shared_checkpoint_that_an_earlier_release_verified_stays_verified(
     tmp_path: Path,
 ) -> None:
-    (tmp_path / "shared").mkdir()
-    (tmp_path / "shared" / "counter").write_text("41")
-    spec = {
-        "workdir": str(tmp_path / "shared"),
-        "checkpoint": {"class": "app", "shared": True},
-    }
-    source = Node(tmp_path / "source")
-    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
-    job = source.start(source.take_in(spec))
-    destination.kept[job.id] = job
-    checkpoint = await source.offer(job)
-    assert checkpoint is not None
-    async with destination.running():
-        assert await destination.fetch(job, checkpoint) == ""
+    digest = bytes(range(32))
+    node = Node(tmp_path)
+    node.journal.folder.mkdir(exist_ok=True)
+    (node.journal.folder / "proved").write_text(f"{digest.hex()}\n")
 
-    anew = Node(tmp_path / "destination")
-
-    async with anew.running():
-        assert anew.receiver.progress_of(checkpoint.digest).is_complete
+    async with node.running():
+        assert node.receiver.progress_of(digest).is_complete
 
 
 async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None:

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from esnode.migration._transfer import checkpoint_receiver as receiver_module
-from esnode.migration._transfer import verified_checkpoints
 from esnode.migration.checkpoints.blocking import DiskTimeout
 from tests.support.builders.saved_checkpoints import saved
 from tests.support.harness.checkpoint_nodes import Node, Wire
@@ -23,7 +22,7 @@ async def test_disk_unresponsive_at_startup_is_retried(
             raise silent.pop()
         return frozenset()
 
-    monkeypatch.setattr(verified_checkpoints, "_read", read_proved)
+    monkeypatch.setattr(receiver_module, "read_verified", read_proved)
     monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
 
     async with Node(tmp_path).running():

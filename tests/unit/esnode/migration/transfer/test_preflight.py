@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 from cluster.base.errors import Malformed
 from esnode.cli.job.options import apply_options
 from esnode.config.values import BadValue
+from esnode.federation.peers import PeerRequestFailed
 from esnode.migration._transfer import preflight, storage_probe
 from esnode.migration._transfer.outbound import NoCheckpoint
 from esnode.migration._transfer.preflight import PreflightServer
-from esnode.workloads._model.spec import newest_field
 from esnode.workloads._model.spec_values import parse_checkpoint_path
 from esnode.workloads._model.state import encode_stored_spec
 from tests.support.builders.checkpoint_trees import DESTINATION, RequestingPeer, make_tree
@@ -199,6 +199,16 @@ async def test_a_checkpoint_for_an_older_agent_may_be_missing_but_not_link_outsi
         await source.sender.prepare(job, DESTINATION)
 
 
+async def test_destination_that_refuses_the_check_gets_no_shared_checkpoint(source, shared):
+    async def refuse(*request):
+        raise PeerRequestFailed("unknown request", is_refused=True)
+
+    source.wire.ask = refuse
+
+    with pytest.raises(NoCheckpoint, match="unknown request"):
+        await source.sender.prepare(start(source, shared), DESTINATION)
+
+
 async def test_absolute_path_is_never_copied(source, shared):
     job = source.start(source.take_in({"checkpoint": {"class": "app", "path": str(shared)}}))
 
@@ -206,14 +216,12 @@ async def test_absolute_path_is_never_copied(source, shared):
         await source.offer(job)
 
 
-async def test_absolute_path_is_stored_where_older_agents_ignore_it(source, shared):
+async def test_absolute_path_keeps_its_stored_form(source, shared):
     job = start(source, shared, "/scratch/run1")
 
     assert job.spec.checkpoint_path == "/scratch/run1"
     assert job.spec.environment == ()
     assert "path" not in json.loads(encode_stored_spec(job.spec))["checkpoint"]
-    assert newest_field(job.spec).since == (0, 6)
-    assert newest_field(read({"checkpoint": {"class": "app", "path": "out"}})) is None
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """How a `docker run` or `podman run` command is parsed and rewritten."""
 
+import json
 import shlex
 
 import pytest
@@ -152,14 +153,12 @@ def test_vllm_gets_indexes_only_where_they_count_the_jobs_gpus(tmp_path, flag, d
     assert f"CUDA_VISIBLE_DEVICES={devices}" in parsed.values("--env")
 
 
-def test_a_migrating_container_job_has_a_field_that_older_agents_refuse():
+def test_container_job_as_0_11_0_encodes_it_is_accepted():
     job = job_of("docker run image")
+    document = json.loads(encode_job(job, 0.0))
+    document["spec"]["owns_container"] = True
 
-    encoded = encode_job(job, 0.0)
-
-    assert b"owns_container" in encoded
-    assert decode_job(encoded).spec == job.spec
-    assert b"owns_container" not in encode_job(job_of("true"), 0.0)
+    assert decode_job(json.dumps(document).encode()).spec == job.spec
 
 
 WORDS = st.sampled_from(

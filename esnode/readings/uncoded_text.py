@@ -1,11 +1,11 @@
-"""Derives stable codes from the message text of older releases, and of the data that they stored.
+"""Derives codes and facts from the text of messages that have no code.
 
-Present agents send a code with each message, so that programs need not parse its wording. During an
-upgrade, peers and stored files still supply messages without a code. An event's `rack_change`
+Agents send a code with each message, so that programs need not parse its wording. Records that
+earlier releases stored have none, and neither have a few refusals. An event's `rack_change`
 identifies a change that every node of a rack reports, so that the timeline shows it once.
 
-This is the only module that may match esnode's own wording. The phrases are those of the old
-releases: never change them along with a message. Each function prefers a code that is present.
+This is the only module that may match esnode's own wording. The phrases are those of released
+versions: never change them along with a message. Each function prefers a code that is present.
 """
 
 import re
@@ -16,16 +16,7 @@ from esnode.readings.codes import INTENDED_LIMITS, EventCode, ReasonCode, defaul
 
 if TYPE_CHECKING:
     from esnode.readings.schemas._aiops import IncidentCause
-    from esnode.readings.schemas._jobs import (
-        CheckpointProgress,
-        HeldJobBackup,
-        JobCheck,
-        JobPowerCap,
-        ListedJobRow,
-    )
-    from esnode.readings.schemas._migrations import DrainStepRow, MigrationRow
-    from esnode.readings.schemas._policies import PolicyRuleState
-    from esnode.readings.schemas.cluster import Quantity
+    from esnode.readings.schemas._migrations import MigrationRow
     from esnode.readings.schemas.events import ClusterEvent
 
 _LIMIT = r"temporary limit (\S+) of rack (\S+)"
@@ -58,14 +49,6 @@ _CAUSES = {
     "by `esnode power calibrate`": ReasonCode.LIMITED_BY_CALIBRATION,
     "by a program other than esnode": ReasonCode.LIMITED_EXTERNALLY,
 }
-
-
-def _partial_counts(total: "Quantity") -> tuple[int, int] | None:
-    """Return how many nodes a partial sum has, and how many it should have; None if complete."""
-    if "known_count" in total:
-        return total["known_count"], total["node_count"]
-    found = re.fullmatch(r"nodes (\d+)/(\d+)", total.get("source") or "")
-    return (int(found[1]), int(found[2])) if found else None
 
 
 def _is_spec_rejection(reason: str) -> bool:
@@ -124,27 +107,10 @@ def is_intended_capping(evidence: str) -> bool:
     return _decode_cause(evidence) in INTENDED_LIMITS
 
 
-def is_program_missing(check: "JobCheck") -> bool:
-    """Whether a job check found that the asked node lacks the job's program."""
-    reason = check["unable"].get(check["asked"], "")
-    return bool(check.get("is_program_missing", reason.startswith("the job's program is not")))
-
-
-def has_own_limit(job: "ListedJobRow") -> bool:
-    """Whether a row of the cluster's job listing runs with a power limit that it asked for."""
-    flag = job.get("has_own_limit")
-    return "own power limit " in job["why"] if flag is None else bool(flag)
-
-
 def migration_cause(migration: "MigrationRow") -> str:
     """Return why a migration began. The journal keeps only the reason, which starts with that."""
     cause = str(migration.get("cause", "resumed"))
     return str(migration["reason"]).partition(":")[0] if cause == "resumed" else cause
-
-
-def absence_code(code: str, reason: str) -> str:
-    """Return the code of a device's absence, which a power helper reports."""
-    return code or (ReasonCode.NVML_MISSING if "libnvidia-ml.so.1 not found" in reason else "")
 
 
 def is_write_result_unknown(reason: str) -> bool:
@@ -186,42 +152,6 @@ def _allocated_gpu_count(refusal: str) -> int | None:
     """
     found = _ALL_ALLOCATED.fullmatch(refusal)
     return int(found[1]) if found else None
-
-
-def _is_alert(rule: "PolicyRuleState") -> bool:
-    """Whether a policy only alerts. Agents before 0.8.0 omit the flag, as they do the next ones."""
-    return rule.get("is_alert", str(rule.get("action")).startswith("alert"))
-
-
-def _is_fallback(cap: "JobPowerCap") -> bool:
-    """Whether the limit that caps a job is the fallback for a lost feed."""
-    return cap.get("is_fallback", cap.get("limit", "").startswith("the fallback"))
-
-
-def _is_external(step: "DrainStepRow") -> bool:
-    """Whether a drain's step is a GPU that work outside esnode uses."""
-    return step.get("is_external", not step["job"] and step["name"].startswith("GPU "))
-
-
-def _checkpoint_parts(checkpoint: "CheckpointProgress") -> tuple[str, list[str]]:
-    """Return the status of a job's checkpoint, and its warnings."""
-    if "status" in checkpoint:
-        return checkpoint["status"], checkpoint["warnings"]
-    status, *warnings = (checkpoint["summary"] or "").split("; warning: ")
-    return status, warnings
-
-
-def _held_backup(job: "ListedJobRow") -> "HeldJobBackup":
-    """Return what the backup of an unreachable node's job allows."""
-    if "backup" in job:
-        return job["backup"]
-    advice = job["why"].removeprefix(f"{job.get('stopped_state')}; ")
-    return {"is_unprotected": advice.startswith("unprotected:"), "advice": advice}
-
-
-def _is_unknown_route(status: int | None, code: str, message: str) -> bool:
-    """Whether an agent has refused a direct or a forwarded request because it lacks the route."""
-    return (status == 404 and not code) or "Only requests about one job can be forwarded" in message
 
 
 _BACKUP_PENDING = "no peer has confirmed the backup yet"

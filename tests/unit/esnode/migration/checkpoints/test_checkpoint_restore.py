@@ -1,80 +1,14 @@
-"""Tests how checkpoints on shared storage are verified by hash, and how checkpoints
-are restored.
-"""
+"""Tests how checkpoints are restored."""
 
 import stat
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from esnode.migration.checkpoints.blocking import DiskThreadPool
-from esnode.migration.checkpoints.errors import CheckpointRefused, ManifestMismatch
-from esnode.migration.checkpoints.manifest import CHUNK_BYTES, Digest, FileEntry, Manifest
+from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.migration.checkpoints.restore import FileOwner, restore_checkpoint
-from esnode.migration.checkpoints.safe_open import TreeLocation
-from esnode.migration.checkpoints.shared_storage import sample, sync_checkpoint, verify_shared
-from esnode.migration.checkpoints.tree import hash_tree
 from tests.support.builders.checkpoint_trees import content_of, offered, varied_tree
 from tests.support.harness.agents import needs_root
-
-DIGEST = Digest(bytes(32))
-
-
-async def test_shared_files_are_verified_by_reading_them(tmp_path: Path) -> None:
-    threads = DiskThreadPool()
-    place = TreeLocation(base=varied_tree(tmp_path / "shared"))
-    await sync_checkpoint(place, threads)
-    taken = await hash_tree(place, threads)
-
-    proof = await verify_shared(place, taken.manifest, taken.digest, threads)
-
-    assert not proof.is_sampled
-    assert proof.checked_bytes == taken.manifest.content_bytes
-
-
-@pytest.mark.parametrize(
-    ("change", "line"),
-    [
-        pytest.param(
-            lambda at: (at / "optimizer/part-07").write_bytes(bytes(3000)),
-            "part-07: chunk 0",
-            id="a",
-        ),
-        pytest.param(lambda at: (at / "run.sh").unlink(), "run.sh: is missing", id="missing"),
-        pytest.param(lambda at: (at / "more").touch(), "more: is a file of 0 bytes", id="more"),
-        pytest.param(lambda at: (at / "latest").unlink(), "latest: is missing", id="no-link"),
-    ],
-)
-async def test_shared_file_mismatch_names_the_file(
-    change: Callable[[Path], object], line: str, tmp_path: Path
-) -> None:
-    threads = DiskThreadPool()
-    taken = await hash_tree(TreeLocation(base=varied_tree(tmp_path / "giver")), threads)
-    place = TreeLocation(base=varied_tree(tmp_path / "taker"))
-    change(place.base)
-
-    with pytest.raises(ManifestMismatch) as caught:
-        await verify_shared(place, taken.manifest, taken.digest, threads)
-
-    assert line in str(caught.value)
-
-
-def huge(chunk_count: int) -> Manifest:
-    size_bytes = chunk_count * CHUNK_BYTES
-    file = FileEntry(path="f", mode=0o600, size_bytes=size_bytes, hashes=bytes(32 * chunk_count))
-    return Manifest(entries=(file,))
-
-
-def test_large_checkpoint_is_sampled_by_digest() -> None:
-    manifest = huge(7000)
-
-    chosen = sample(manifest, DIGEST)
-
-    assert len(set(chosen)) == 1024
-    assert chosen == sample(manifest, DIGEST)
-    assert set(chosen) != set(sample(manifest, Digest(b"1" * 32)))
-    assert len(sample(huge(5000), DIGEST)) == 5000
 
 
 @pytest.mark.parametrize(
