@@ -180,6 +180,7 @@ UNKNOWN_TO_THE_MESSAGE = {
     "esnode/cli/job/submit.py": {"JOB"},  # the job to wait for
     "esnode/cli/listings.py": {"RACK"},
     "esnode/cli/shared/guesses.py": {
+        "RACK",
         "JOB",
         "NODE",
         "COMMAND",
