@@ -40,9 +40,9 @@ def test_compliance_includes_shares_reserved_for_transfer() -> None:
     cut(bench)
     node.persist_all()
 
-    node.set_bound(500)
+    node.bounded(500)
     before = node.written
-    node.set_bound(350)
+    node.bounded(350)
 
     assert before == []
     assert Complied in node.written
@@ -53,7 +53,7 @@ def test_compliance_waits_until_the_budget_is_persisted() -> None:
     bench.begin()
     node = cut(bench)
 
-    node.set_bound(0)
+    node.bounded(0)
 
     assert node.written == [BudgetTaken]
 

@@ -68,7 +68,7 @@ def test_an_evacuated_gpu_stays_excluded_after_it_cools_and_across_a_restart():
     assert list(watch.excluded_gpus()) == ["GPU-0"]
 
     restarted = migration_only()
-    restarted.begin(watch.keep())
+    restarted.restore(watch.saved_states())
     run(restarted, 490, margin=40.0)
     assert "GPU-0" in restarted.excluded_gpus()
     run(restarted, 20, margin=40.0)

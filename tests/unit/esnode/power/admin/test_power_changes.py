@@ -198,7 +198,7 @@ def join(
     return plan_join(
         domain_config_of(*config_commands),
         SlotAssignment(machine=machine, slot=slot_name),
-        domain=more.get("known", known()),
+        domain=more.get("domain", known()),
         machines=MACHINES,
     )
 
@@ -257,7 +257,7 @@ def test_retired_identity_cannot_rejoin() -> None:
     reported = known(slot(1, epoch=second), slot(2, epoch=second), epoch=second)
 
     with pytest.raises(PowerCommandError, match="gpu-03 was retired under this identity"):
-        join((founded(), OPEN), machine(3), "u03", known=reported)
+        join((founded(), OPEN), machine(3), "u03", domain=reported)
 
 
 # -- retiring -------------------------------------------------------------------------------------
@@ -270,7 +270,7 @@ def retire(*commands: Any, who: InventoryNode = OFF, **more: Any) -> RetirePlan:
     options: dict[str, Any] = {
         "evidence": "outlet 3 is switched off",
         "newcomer": None,
-        "known": known(slot(1), slot(2), slot(3, age_seconds=400.0, state="silent")),
+        "domain": known(slot(1), slot(2), slot(3, age_seconds=400.0, state="silent")),
         "machines": HERE,
         "is_insisting": False,
     }
@@ -344,8 +344,8 @@ def test_absent_signers_block_retirement_unless_forced() -> None:
     reported = known(slot(1), slot(2, age_seconds=75.0), slot(3, age_seconds=400.0))
 
     with pytest.raises(PowerCommandError, match=r"within 60 s: gpu-02 \(75 s ago\)"):
-        retire(machines=machines, known=reported)
-    plan = retire(machines=machines, known=reported, is_insisting=True)
+        retire(machines=machines, domain=reported)
+    plan = retire(machines=machines, domain=reported, is_insisting=True)
     assert plan.absent == ("gpu-02 (75 s ago)",)
 
 
@@ -353,7 +353,7 @@ def test_never_seen_signer_is_reported_as_never_seen() -> None:
     reported = known(slot(1), slot(2, age_seconds=None), slot(3))
 
     with pytest.raises(PowerCommandError, match=f"{node_id(2).short} .never seen."):
-        retire(machines=(machine(1), OFF), known=reported)
+        retire(machines=(machine(1), OFF), domain=reported)
 
 
 @pytest.mark.parametrize(
@@ -374,7 +374,7 @@ def test_nothing_is_signed_while_epochs_differ(
     message: InventoryDomain, commands: tuple[Any, ...], says: str
 ) -> None:
     with pytest.raises(PowerCommandError, match=says):
-        retire(*commands, known=message)
+        retire(*commands, domain=message)
 
 
 def test_a_silent_member_that_stayed_in_the_old_epoch_can_be_retired_in_the_new_one() -> None:
@@ -382,7 +382,7 @@ def test_a_silent_member_that_stayed_in_the_old_epoch_can_be_retired_in_the_new_
     silent = machine(2, state="failed", last_contact_seconds=400.0)
     reported = known(slot(1, epoch=second), slot(2, age_seconds=400.0), slot(3), epoch=second)
 
-    plan = retire(founded(), OPEN, who=silent, known=reported, machines=(machine(1), silent, OFF))
+    plan = retire(founded(), OPEN, who=silent, domain=reported, machines=(machine(1), silent, OFF))
 
     assert (plan.command.epoch, plan.command.members) == (second, (node_id(1), node_id(2)))
     assert plan.signers == ("gpu-01",)
@@ -398,7 +398,7 @@ def test_last_member_cannot_be_retired() -> None:
     off = machine(1, state="failed", is_queried=False)
 
     with pytest.raises(PowerCommandError, match="at least one member must remain"):
-        retire(alone, who=off, known=known(slot(1)), is_insisting=True)
+        retire(alone, who=off, domain=known(slot(1)), is_insisting=True)
 
 
 def test_retirement_evidence_must_be_one_line() -> None:

@@ -229,7 +229,7 @@ async def test_claim_under_a_bmc_limit_restores_the_request(node):
     node.gpu.bmc_watts = 500
     await node.start()
     node.gate.open()
-    node.job.hold("gpu", 400, await node.job.poll("gpu"))
+    node.job.claim("gpu", 400, await node.job.poll("gpu"))
     await node.job.write()
     assert await node.end_job() == 700
 
@@ -320,7 +320,7 @@ async def test_probe_exceeds_neither_a_claim_nor_a_pending_limit(node):
     node.gpu.is_late = True
     await node.cap(500)
     assert [limit.watts for limit in node.devices.test_reductions()] == [499]
-    node.job.hold("gpu", 442, 700)
+    node.job.claim("gpu", 442, 700)
     await node.job.write()
     assert node.devices.test_reductions()[0].watts <= 442
 

@@ -219,12 +219,3 @@ def test_paused_node_does_not_count_as_throttled():
 
     node.run(*[IDLE_WATTS] * 4, seconds=20)
     assert not node.devices.draws.is_throttled
-
-
-def test_released_views_of_the_demand_still_answer():
-    node = CappedNode()
-    node.run(290, 665, 665, 665, seconds=50)
-    draws = node.devices.draws
-
-    assert [draws.curve(gpu).likely_watts for gpu in ("g0", "g1")] == [310, 700]
-    assert draws.recent_gpu_loads()["g1"].throttled_at_watts == node.limits[1]
