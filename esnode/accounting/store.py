@@ -62,7 +62,7 @@ CREATE TABLE IF NOT EXISTS node_energy (
     hour INTEGER PRIMARY KEY, joules REAL, estimated_joules REAL
 )
 """
-"""Agents of 0.3.0 ignore this table, so the format version is unchanged."""
+"""Added on demand, because a file of 0.3.0 has the same format version without this table."""
 _ADD_NODE = """
 INSERT INTO node_energy VALUES (?, ?, ?) ON CONFLICT (hour) DO UPDATE SET
 joules = joules + excluded.joules, estimated_joules = estimated_joules + excluded.estimated_joules

@@ -40,7 +40,7 @@ class NodeSummary:
     mode: str
     profiles: dict[str, ProfileSummary]
     firing: dict[str, int] | None = None
-    """GPU counts by PROFILE/POLICY; None from agents before 0.3.0."""
+    """GPU counts by PROFILE/POLICY; None if unknown."""
 
 
 async def encode_summary(engine: PolicyEngine) -> bytes:

@@ -191,8 +191,8 @@ class Responder:
             self.before_exit()
         self.status.close()
         self.status.update(state="exited", reason=None)
-        # An agent of 0.7.0, after a rollback, would not do this. `esnode instrument` does it later,
-        # because other commands of a Slurm job may still be saving.
+        # `esnode instrument` does this later, because other commands of a Slurm job may still be
+        # saving.
         if self.ranks.is_first and not os.environ.get(environment.LAUNCHER_FOLDER):
             state_folder.put_back(self.settings.checkpoint_folder, self.settings.job_id)
         with contextlib.suppress(Exception):

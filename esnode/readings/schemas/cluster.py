@@ -128,7 +128,6 @@ class RackStatus(GroupTotals):
     domain: NotRequired["DomainSummary"]
     """The rack's own budget, if it has one."""
     verdict: NotRequired[RackVerdict]
-    """Agents before 0.7.0 omit it."""
 
 
 class FreezeStatus(TypedDict):

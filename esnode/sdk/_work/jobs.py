@@ -14,7 +14,7 @@ from esnode.readings._routes.jobs import CLUSTER_JOBS, JOB, NODE_JOBS
 from esnode.readings._routes.migration import JOB_TRACE
 from esnode.readings.schemas._jobs import ClusterJobList, JobDocument, JobIdentity, NodeJobList
 from esnode.readings.schemas._migrations import JobTrace
-from esnode.sdk._base.errors import InvalidRequest, Rejected, Unreachable
+from esnode.sdk._base.errors import InvalidRequest, Rejected
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -59,16 +59,8 @@ _MATCHERS: tuple[Callable[[JobIdentity, str], bool], ...] = (
 def fetch_jobs(endpoint: "AgentEndpoint") -> NodeJobList:
     """Fetch all jobs of the agent's node."""
     from esnode._fetch import fetch
-    from esnode.client import AgentRefused
 
-    try:
-        return fetch(endpoint, NODE_JOBS)
-    except AgentRefused as error:
-        if error.status == 404 and not error.code:
-            raise Unreachable(
-                f"the agent at {endpoint.shown} is too old to run jobs: update it"
-            ) from None
-        raise
+    return fetch(endpoint, NODE_JOBS)
 
 
 def fetch_cluster_jobs(

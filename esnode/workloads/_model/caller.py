@@ -1,7 +1,7 @@
 """What a job takes from the process that submitted it, apart from variables. No I/O.
 
-The values travel as variables of the spec, as Slurm's do. An older agent therefore accepts the job,
-and runs it with its own defaults. A value that cannot be parsed counts as absent.
+The values travel as variables of the spec, as Slurm's do, so a new value needs no new field.
+A value that cannot be parsed counts as absent.
 """
 
 import re
