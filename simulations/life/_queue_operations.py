@@ -50,7 +50,7 @@ def crowd(life: Cluster, node: str, change: str, fault: str) -> None:
     """Queue a sweep on a node, and two other users' jobs elsewhere; then end jobs one by one."""
     server = life.running(node)
     queue = _CentralQueue(life)
-    if life.network.isolated or not all(other.agent for other in life.servers.values()):
+    if not _shares_one_queue(life):
         raise Skip
     sweeper, owner_of_wide, student = queue.users
     others = cycle([other for other in life.servers.values() if other is not server] or [server])
@@ -77,7 +77,7 @@ def backfill(life: Cluster, node: str, fault: str) -> None:
     """Let a short job use the GPUs that a wide one holds, change its limit, and wait for it."""
     server = life.running(node)
     gpu_count = len(server.hardware.gpus)
-    if life.network.isolated or not all(other.agent for other in life.servers.values()):
+    if not _shares_one_queue(life):
         raise Skip
     queue = _CentralQueue(life)
     early, owner_of_wide, student = queue.users
@@ -102,6 +102,13 @@ def backfill(life: Cluster, node: str, fault: str) -> None:
     queue.check_starts({wide})
     queue.expect(login, f"job wait {first} {short}", 0)
     queue.clear(server)
+
+
+def _shares_one_queue(life: Cluster) -> bool:
+    """Whether every node is reachable, and may be sent jobs. An agent before 0.11.0 may not."""
+    return not life.network.isolated and all(
+        server.agent and not server.old_version for server in life.servers.values()
+    )
 
 
 def _disturb(life: Cluster, queue: "_CentralQueue", server: Server, fault: str) -> None:

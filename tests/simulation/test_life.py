@@ -321,6 +321,13 @@ def test_short_job_is_backfilled_and_cannot_delay_the_holder(fault):
 
 
 @pytest.mark.slow
+def test_free_gpus_of_an_unsupported_member_do_not_count_as_starvation():
+    assert "starvation" not in transcript(
+        TWO_NODES, "switch-version n2; wait 10; crowd n1 none none"
+    )
+
+
+@pytest.mark.slow
 def test_replacement_that_no_circuit_has_admitted_stays_at_its_floor():
     steps = (
         "cable n2 triple 3 shared busway peak; switch-version n1; wait 3; destroy n2 server; "
