@@ -14,10 +14,8 @@ PAGES_MAX = 256
 """Enough for about 500,000 certificates."""
 
 
-def page_of(parts: Sequence[bytes], offset: int | None) -> Sequence[bytes]:
-    """Return the page from an offset. A caller before 0.5.0 sends none, and gets every part."""
-    if offset is None:
-        return parts
+def page_of(parts: Sequence[bytes], offset: int) -> Sequence[bytes]:
+    """Return the page from an offset."""
     size = 0
     for end in range(offset, len(parts)):
         if size >= PAGE_BYTES:

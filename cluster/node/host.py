@@ -405,7 +405,7 @@ class ClusterHost:
         if request is not None:
             if is_joining and self.peer.roster.identity_by(chain) is None:  # excluded meanwhile
                 return self.peer.operator_records_response(request)
-            return page_of(self.peer.sync_response(request), request.offset)
+            return page_of(self.peer.sync_response(request), request.offset or 0)
         handler = self._rpc_handlers.get(kind)
         if handler is None:
             raise PeerFault(f"this agent does not support {kind!r} requests; update it")

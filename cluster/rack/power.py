@@ -53,7 +53,6 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.ledger.messages import (
     AccountUpdate,
-    AllowanceLoan,
     Message,
     OverloadReport,
     RollbackQuery,
@@ -200,8 +199,6 @@ class RackPower:
         # the temporary limits must be applied first.
         if isinstance(message, OverloadReport):
             domain.handle_overload(sender, message, now)
-        elif isinstance(message, AllowanceLoan):
-            return []  # only agents before 0.9.0 lend
         elif isinstance(message, RackReport):
             was_checking = domain.ledger.is_checking_rollback
             domain.handle_rack_report(sender, message, now)

@@ -28,7 +28,6 @@ from esnode.metrics._alias_sets import ALIASES
 from esnode.metrics.aliases import KUBERNETES
 from esnode.metrics.aliases_system import NOT_SERVED
 from esnode.policy.schema import json_schema
-from esnode.readings._features import Feature
 from esnode.readings._routes.route import Role, Route
 from esnode.readings._routes.table import ROUTES
 from esnode.readings.codes import EventCode, ReasonCode, warning_meanings
@@ -726,18 +725,7 @@ def render_architecture() -> str:
     return page
 
 
-def render_compatibility() -> str:
-    """Return `compatibility.md` with the current table of features. The rest is written by hand."""
-    page = (FOLDER / "compatibility.md").read_text(encoding="utf-8")
-    rows = (
-        f"| {one.title} | {one.version} | {one.older_agent} | {one.handling} |\n" for one in Feature
-    )
-    body = "|---|---|---|---|\n" + "".join(rows)
-    return re.sub(r"(?m)^(\| Feature \| Since .*\n)(\|.*\n)*", lambda match: match[1] + body, page)
-
-
 PAGES = {
-    "compatibility.md": render_compatibility,
     "architecture.md": render_architecture,
     "cli.md": render_cli,
     "http-api.md": render_http,

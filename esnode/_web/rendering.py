@@ -26,7 +26,6 @@ from esnode.display.cluster_text import (
 from esnode.display.jobs import job_state
 from esnode.display.power import _usable_prefix
 from esnode.display.text import UNKNOWN, duration, number, one_line, size
-from esnode.readings._older_power import draw_of_group
 from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.cluster import ClusterSummary
 
@@ -100,7 +99,7 @@ def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[fl
 
 def _total_draw(group: ClusterSummary) -> str:
     """A total that lacks some nodes is a lower bound."""
-    total = draw_of_group(group)
+    total = group["power"]["total_draw_watts"]
     is_partial = bool(_partial_count(total))
     text = quantity(total, long_watts)
     return f"at least {text}" if is_partial else text

@@ -17,7 +17,6 @@ from esnode.console.theme import Line, fit, span, spread
 from esnode.display.alerts import alert_place, alert_text
 from esnode.display.cluster_text import find, long_watts, quantity, short_duration
 from esnode.display.text import duration
-from esnode.readings._older_power import draw_of_group
 
 WIDE_CELLS = 110
 """From this terminal width on, the sidebar is always shown, and the header has more details."""
@@ -110,7 +109,7 @@ def _cluster_state(store: Store, *, is_wide: bool) -> Line:
         up = nodes["alive"] + nodes["degraded"]
         line.append(span(f"  {up}/{up + nodes['suspect'] + nodes['failed']} nodes"))
 
-    total = draw_of_group(cluster)
+    total = cluster["power"]["total_draw_watts"]
     draw = total["value"]
     budget = watts_of(cluster, "budget")
     style = theme.RED if overloaded_racks(store) else theme.TEXT

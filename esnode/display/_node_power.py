@@ -28,12 +28,12 @@ def gate_text(power: NodePowerStatus) -> str:
 
 
 def limit_author(device: DeviceStatus, *, has_budget: bool) -> str:
-    """Name what set a device's limit. An older agent reports only that it wrote the limit."""
+    """Name what set a device's limit."""
     if device.get("held_by") == "bmc":
         return "BMC"
     if device.get("set_by") != "esnode":
         return "other tool" if device.get("set_by") == "other" else cell_text(device.get("set_by"))
-    source = device.get("limited_by", "esnode") or ("node cap" if has_budget else "esnode")
+    source = device["limited_by"] or ("node cap" if has_budget else "esnode")
     return cell_text(source)
 
 

@@ -47,7 +47,7 @@ def _usable_prefix(*verdicts: "RackVerdict | None") -> str:
 
 def headroom_parts(domain: "DomainStatus") -> list[tuple[str, int, str]]:
     """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
-    if not (parts := domain.get("headroom")):  # older agents do not report it
+    if not (parts := domain.get("headroom")):  # the draw is unknown
         return []
     verdict = domain.get("verdict")
     # The verdict also counts the budgets above the rack. Move the difference to their part.

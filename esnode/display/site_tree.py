@@ -91,7 +91,7 @@ def _find(text: str, known: Mapping[str, object]) -> str:
 
 
 def _rack(rack: RackStatus) -> Any:
-    """Without a budget, or from an older agent, a rack has only its totals."""
+    """Without a budget, or until its nodes report one, a rack has only its totals."""
     power = rack["power"]
     is_unknown = rack.get("is_governed") and not power.get("grade")
     return rack.get("domain") or {

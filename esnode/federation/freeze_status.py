@@ -6,7 +6,6 @@ from cluster.base._members import PRESUMED_UP_STATES
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.freeze import Freeze, freeze_of
 from esnode.federation.status_rows import NodeRow
-from esnode.readings._features import Feature, lacks
 from esnode.readings.codes import WarningCode
 from esnode.readings.schemas.cluster import ClusterWarning, FreezeStatus
 
@@ -23,11 +22,6 @@ def describe_freeze(freeze: Freeze) -> FreezeStatus:
         "operator": freeze.operator,
         "since_unix_seconds": freeze.since_unix_seconds,
     }
-
-
-def is_too_old(version: str | None) -> bool:
-    """Whether an agent of this version is known to ignore a freeze."""
-    return lacks(Feature.FREEZES, version)
 
 
 def freeze_warnings(
@@ -57,15 +51,8 @@ def freeze_warnings(
         freeze = freeze_of(freezes, row.rack)
         if freeze is None or row.state is None or row.status not in PRESUMED_UP_STATES:
             continue
-        if is_too_old(row.state.agent_version):
-            text = (
-                f"ignores the freeze: agent {row.state.agent_version} keeps trading power and "
-                "acting automatically; upgrade it"
-            )
-        elif ConditionKind.FROZEN in row.state.flags:
+        is_overdue = now_unix_seconds - freeze.since_unix_seconds > _SPREAD_SECONDS
+        if ConditionKind.FROZEN in row.state.flags or not is_overdue:
             continue
-        elif now_unix_seconds - freeze.since_unix_seconds > _SPREAD_SECONDS:
-            text = "has not confirmed the freeze; compare `esnode cluster log` on that node"
-        else:
-            continue
+        text = "has not confirmed the freeze; compare `esnode cluster log` on that node"
         yield warning(WarningCode.FREEZE_IGNORED, "warning", row.name, text, freeze)

@@ -1,8 +1,8 @@
 """Remembers the agent version of every member, also while it is down and across restarts.
 
-Commands use these versions to refuse a record that an older member could not follow. A member of
-this rack gossips its own version. Other racks gossip only a *summary*, which counts their nodes by
-version.
+These versions show which members run an unsupported release (see `esnode.readings.releases`). A
+member of this rack gossips its own version. Other racks gossip only a *summary*, which counts their
+nodes by version.
 """
 
 from collections.abc import Callable, Mapping
@@ -19,17 +19,13 @@ from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from cluster.node.member_state import state_of
 from cluster.rack.wire import decode_rack_state
-from esnode.readings._features import Feature
-from esnode.readings.releases import parse_release
+from esnode.readings.releases import OLDEST_SUPPORTED, Release, parse_release
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime.state_file import StateFile
 
 if TYPE_CHECKING:
     from cluster.gossip.view import GossipView, MemberView
     from cluster.node.host import ClusterHost
-
-Release = tuple[int, int]
-"""A major and a minor version."""
 
 _POLL_SECONDS = 5.0
 _REUSED_FROM_MEMBERS = 256
@@ -46,11 +42,6 @@ class MemberVersion:
     identity: NodeIdentity
     release: Release | None
     """None if this node has never seen it."""
-    is_live: bool
-
-    def is_older(self, release: Release) -> bool:
-        """Whether the member is known to be older than a release."""
-        return self.release is not None and self.release < release
 
 
 class MemberVersions:
@@ -110,11 +101,7 @@ class MemberVersions:
             key: release for key, release in (self._releases | reported).items() if key in admitted
         }
         return [
-            MemberVersion(
-                identity=identity,
-                release=self._releases.get(node_id.hex()),
-                is_live=node_id in seen and seen[node_id].is_live,
-            )
+            MemberVersion(identity=identity, release=self._releases.get(node_id.hex()))
             for node_id, identity in identities.items()
             if node_id != view.node_id and not (node_id in seen and seen[node_id].status in _GONE)
         ]
@@ -140,6 +127,6 @@ def _from_summaries(view: "GossipView", previous: Mapping[str, Release]) -> dict
             is_complete = sum(count for _, count in versions) >= len(members)
             for key in (member.node_id.hex() for member in members):
                 # A summary that omits a node cannot show that this node was upgraded.
-                if oldest and (is_complete or oldest < previous.get(key, Feature.ROLES.release)):
+                if oldest and (is_complete or oldest < previous.get(key, OLDEST_SUPPORTED)):
                     releases[key] = oldest
     return releases

@@ -11,7 +11,6 @@ from cluster.rack.declarations import Declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.units import PowerDomainId
 from esnode.power.report._verdict import domain_problem
-from esnode.readings._older_power import draw_of_domain
 from esnode.readings.schemas.cluster import DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete
@@ -19,13 +18,13 @@ from esnode.readings.totals import sum_if_complete
 
 def domain_draw_watts(domain: DomainStatus) -> int | None:
     """Return the metered draw, or else that of the reporting nodes plus the static loads."""
-    return draw_of_domain(domain)["watts"]
+    return domain["total_draw"]["watts"]
 
 
 def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> DomainSummary:
     """Return a domain's totals, without its slots."""
     limit = domain.get("limit")
-    draw = draw_of_domain(domain)
+    draw = domain["total_draw"]
     before_cut = cuts.get(PowerDomainId(domain["currency"]), 0)
     return {
         "id": domain["currency"],

@@ -30,6 +30,7 @@ from esnode.federation.condition_flags import (
 from esnode.federation.freeze_status import freeze_warnings
 from esnode.federation.status_domains import domain_draw_watts
 from esnode.federation.status_rows import STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.inputs.errors import shortened_list
 from esnode.power._unmet.rack import severity_of, summary_text
 from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.report._observed import is_only_observed
@@ -37,7 +38,7 @@ from esnode.power.report._verdict import bound_problem
 from esnode.power.report.shadow import OBSERVING_FLAG, is_observing
 from esnode.readings._domain_draw import exceeded_bound
 from esnode.readings.codes import WarningCode, warning_code_of
-from esnode.readings.releases import parse_release
+from esnode.readings.releases import OLDEST_SUPPORTED_VERSION, is_unsupported, parse_release
 from esnode.readings.schemas.cluster import ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 
@@ -110,7 +111,7 @@ def find_warnings(
         *_node_warnings(rows, faults),
         *_condition_warnings(rows, faults.now_unix_seconds),
         *_name_warnings(rows, faults),
-        *_certificate_warnings(rows, racks, faults),
+        *_certificate_warnings(rows, faults),
         *_version_warnings(rows, racks),
     ]
     # A rack is not dark if one of its nodes answers on TCP.
@@ -483,12 +484,9 @@ def _name_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[C
 
 
 def _certificate_warnings(
-    rows: Sequence[NodeRow], racks: Sequence[RackRow], faults: ClusterFaults
+    rows: Sequence[NodeRow], faults: ClusterFaults
 ) -> Iterator[ClusterWarning]:
-    # Older agents refuse an expired node even without an issuer.
-    is_enforced = faults.is_expiry_enforced or any(
-        release < (0, 9) for release in _releases(rows, racks)
-    )
+    is_enforced = faults.is_expiry_enforced
     for row in rows:
         if row.identity is None or row.status in DEPARTED_STATES:
             continue
@@ -513,7 +511,29 @@ def _version_warnings(
     newest_major, newest_minor = newest
     if oldest_major != newest_major or newest_minor - oldest_minor > 1:
         text = f"agents run {releases[oldest]} and {releases[newest]}; update the older ones"
+        if names := _unsupported_names(rows, racks):
+            text += (
+                f". Agents older than {OLDEST_SUPPORTED_VERSION} get no jobs, and prevent budget "
+                f"raises: {shortened_list(names)}"
+            )
         yield _warning(WarningCode.VERSION_SKEW, "warning", "cluster", text)
+
+
+def _unsupported_names(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> list[str]:
+    """Name the unsupported nodes, and the racks of which only a summary shows such a node."""
+    nodes = [
+        row
+        for row in rows
+        if row.state and row.status not in DEPARTED_STATES
+        if is_unsupported(row.state.agent_version)
+    ]
+    named_racks = {row.rack for row in nodes}
+    return [row.name for row in nodes] + [
+        f"rack {rack.rack}"
+        for rack in racks
+        if rack.rack not in named_racks
+        if any(is_unsupported(version) for version, _ in rack.state.versions)
+    ]
 
 
 def _releases(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[tuple[int, int], str]:

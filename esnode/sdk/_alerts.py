@@ -21,13 +21,11 @@ from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.readings._ignoring.kinds import can_ignore
 from esnode.readings.codes import WarningCode, warning_code_of
-from esnode.readings.releases import parse_release
+from esnode.readings.releases import is_unsupported
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 from esnode.runtime.clock import monotonic_seconds
 
 _SEVERITIES = ("critical", "warning", "info")
-_FIRST_IGNORING_RELEASE = (0, 11)
-"""The first release with `ignore_conditions`."""
 _THREADS = 16
 _DETAIL_SECONDS = 3.0
 _ALL_DETAILS_SECONDS = 10.0
@@ -231,8 +229,7 @@ def _lacks_ignore_line(node: MemberStatus) -> bool:
 def _can_ignore(node: MemberStatus, condition: ConditionDocument) -> bool:
     if not can_ignore(condition["kind"], condition["subject"]) or condition["severity"] == "info":
         return False
-    release = parse_release(node.get("version") or "")
-    return release is not None and release >= _FIRST_IGNORING_RELEASE
+    return bool(node["version"]) and not is_unsupported(node["version"])
 
 
 def _read_conditions(socket: AgentEndpoint, node: MemberStatus) -> None:

@@ -94,13 +94,11 @@ def _live(life: Cluster, rack: str) -> list[Server]:
 
 def _regulating(life: Cluster, domain: str) -> list[Server]:
     """Return the live servers that keep to a domain's bounds. Other members count as absent."""
-    config = life.config(domain)
-    needs_new_agent = config and config.fallback and config.fallback.restores_rating
     return [
         server
         for server in _live(life, domain)
         if life.has_slot(server) and not server.is_observing
-        if not (needs_new_agent and server.old_version)
+        if not server.old_version
         if not life._lacks_a_ledger(server)
     ]
 
@@ -221,7 +219,7 @@ def _bound_watts(life: Cluster, rack: str, config: DomainConfig) -> int:
     ]
     if fallback := config.fallback:
         live = _live(life, rack)
-        reacting = [server for server in _regulating(life, rack) if not server.old_version]
+        reacting = _regulating(life, rack)
         fixed_watts = _absent_watts(life, rack, config, reacting)
         is_uncovered = fixed_watts >= config.layout.shared_watts(fallback.watts)
         is_in_advance = is_uncovered and config.limit_watts > BREAKER_RATIO * fallback.watts

@@ -48,7 +48,7 @@ def check_status(life: Cluster, server: Server, outcome: Outcome) -> None:
 
 
 def known_older_members(life: Cluster, server: Server) -> list[str]:
-    """Return the members that a server must know to be too old for a restricted key's record."""
+    """Return the members that a server must know to run an unsupported agent."""
     return [
         other.name
         for other in life.servers.values()

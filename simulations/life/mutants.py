@@ -29,10 +29,11 @@ def _wrap(target: str, wrapper: Callable[..., object]) -> None:
 
 
 def _check_only_live_members() -> None:
-    _wrap(
-        "esnode.federation.member_versions:MemberVersions.update",
-        lambda update, *given: [member for member in update(*given) if member.is_live],
-    )
+    def only_live(update: Callable[..., Any], versions: object, host: Any) -> list[Any]:
+        live = {member.node_id for member in host.view().gossip.members if member.is_live}
+        return [member for member in update(versions, host) if member.identity.node_id in live]
+
+    _wrap("esnode.federation.member_versions:MemberVersions.update", only_live)
 
 
 def _ignore_rows() -> None:

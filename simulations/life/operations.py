@@ -119,8 +119,9 @@ def budget(
     command = f"power budget set {server.rack} {watts}W {peak} --yes --wait {wait_seconds}s"
     older = claims.known_older_members(life, server)
     outcome = life.sign(server, command, key)
-    if older and key != ADMIN and life.expected.budget(server.rack) != before:
-        life.fail("older-member", f"{node} accepts a record that {older[0]} rejects")
+    after = life.expected.budget(server.rack)
+    if older and after is not None and (before is None or after > before):
+        life.fail("older-member", f"{node} creates or raises a budget beside {older[0]}")
     if wait_seconds:
         claims.check_budget_applied(life, server.rack, outcome)
 
@@ -354,10 +355,10 @@ def remove_key(life: Cluster, node: str) -> None:
 
 @operation("keys", 1, node=NODES)
 def switch_version(life: Cluster, node: str) -> None:
-    """Restart an agent so that it reports version 0.2.0, or its own again."""
+    """Restart an agent so that it reports an unsupported version, or its own again."""
     server = life.running(node)
     server.stop()
-    server.old_version = "" if server.old_version else "0.2.0"
+    server.old_version = "" if server.old_version else "0.10.0"
     server.version_seconds = life.now
     life.start(server)
 

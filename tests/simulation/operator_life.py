@@ -143,9 +143,6 @@ def removed_key_keeps_its_commands():
     assert (site.budget("r01"), site.budget("r02")) == (1000, 1000)
     assert site.exit_codes("cluster log") == {0}
     site.keep({("r02",): 800})
-    site.restart_as("n2", "0.4.0")
-    assert "static load 200 W" in site.sign("n1", "cluster operator remove ops", 1).output
-    site.restart_as("n2", "")
     site.sign("n1", "cluster operator remove ops")
     site.sign("n2", "power budget set r02 1000W")
     site.restart_as("n2", "")
@@ -223,9 +220,54 @@ def drained_peer_holds_a_backup():
     assert "queued" in site.run("n2", "job show train").output
 
 
+def nothing_relies_on_an_unsupported_agent():
+    """Beside an agent before 0.11.0, a budget can only be cut, and the status names that agent."""
+    site = BusySite("r01", "r01", "r02")
+    site.load(0.0, "n2")
+    site.sign("n1", "power budget set r01 1700W --peak 2400W")
+
+    def unmet_kinds():
+        return [condition["kind"] for condition in site.domain("n1")["unmet_conditions"]]
+
+    site.restart_as("n2", "0.11.0")
+    site.sign("n1", "power budget set r01 1800W --peak 2400W")
+    assert "older_agent" not in unmet_kinds()
+    site.wait(40)
+    limit_watts = site.limit("n1")
+
+    site.restart_as("n2", "0.10.0")
+    site.until(lambda: site.limit("n1") < limit_watts - 50)  # n2 now counts at its cap
+    assert "older_agent" in unmet_kinds()
+    assert "raises: n2" in " ".join(site.run("n1", "cluster alerts").output.split())
+    Path("site.toml").write_text("[racks.r01]\nbudget = 2500")
+    for command in (
+        "budget set r01 1900W --peak 2400W",
+        "budget set r01 1800W --peak 2500W",
+        "budget set r02 900W",
+        "budget remove r01",
+        "slot add r01 pump --static 100W",
+        "margin set r01 5%",
+        "site apply site.toml",
+    ):
+        assert "upgrade n2 first" in site.sign("n1", f"power {command} --dry-run", 1).output
+
+    site.sign("n1", "power budget set r01 1700W")
+    Path("site.toml").write_text("[racks.r01]\nbudget = 1600")
+    site.apply()
+    site.keep({("r01",): 1600})
+    site.add_limit("r01 --to 1500W")
+    assert site.keyed("n1", "cluster freeze --rack r01 --reason test --wait 15s").exit_code == 0
+    assert site.keyed("n1", "cluster unfreeze --wait 15s").exit_code == 0
+
+    site.life.servers["n2"].kill()
+    site.wait(30)
+    site.sign("n1", "cluster recover n2 --powered-off")
+    site.sign("n1", "power budget set r02 900W")
+
+
 def row_counts_a_fixed_rack_as_it_is():
     site = BusySite("r01", "r02")
-    site.restart_as("n2", "0.3.0")
+    site.store_fixed_rack(r01_watts=800, r02_watts=800, row_watts=1600)
     site.declare(rack_watts=800, a=(1600, "r01", "r02"))
     site.apply()
     with without("esnode.sdk._power.budgets:check_divisions"):
@@ -507,9 +549,7 @@ def exit_codes_match_the_hardware(fault):
     site.load(0.0, "n2")
     site.sign("n1", "power budget set r01 1900W")
     site.wait(5)
-    if fault == "older":
-        site.restart_as("n3", "0.3.0")
-    elif is_absent:
+    if is_absent:
         operations.down(life, "n3", "kill") if fault == "dead" else operations.isolate(life, "n3")
 
     def cut(command, watts):
@@ -528,7 +568,7 @@ def exit_codes_match_the_hardware(fault):
     site.sign("n1", "power slot add r01 pump --static 100W --timeout 12s", is_absent)
     assert is_absent or fault == "observing" or site.caps_in(("r01",)) <= 1260
     freeze = site.keyed("n1", "cluster freeze --rack r01 --reason test --wait 15s")
-    assert freeze.exit_code == (fault == "older")
+    assert freeze.exit_code == 0
     assert fault != "healthy" or abs(site.limit("n2") - site.limit("n3")) < 15
     assert site.keyed("n1", "cluster unfreeze --wait 15s").exit_code == 0
     site.sign("n1", "power budget set r01 2500W")

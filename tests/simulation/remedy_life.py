@@ -22,7 +22,6 @@ from esnode.kubernetes.invites import expiring_invite
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._alerts import standalone_alerts
 from simulations.life import operations, sandbox
-from simulations.life._operator_operations import forked
 from simulations.life.cluster import ADMIN
 from tests.simulation.operator_life import BusySite
 from tests.simulation.wiring_life import WiredRack
@@ -233,32 +232,6 @@ def cluster_renew():
     token = site.keyed("n2", invite).stdout
     assert site.life.run(site.life.servers["n1"], renew, stdin=token).exit_code == 0
     wait_for(site, lambda: "certificate" not in shown(site, "cluster alerts").lower())
-
-
-def cluster_revoke():
-    """The suggested `cluster revoke` command revokes a leaked operator key in a hard case.
-
-    The key has signed commands that conflict with the operator's own, and an agent of an older
-    release blocks its revocation at first.
-    """
-    site = BusySite("r01", "r02")
-    life = site.life
-    site.declare(rack_watts=900)
-    site.apply()
-    operations.add_key(life, "n1")
-    site.wait(6)
-    change = "power budget set r02 {}W --yes --wait 0s"
-    with forked(life, "n2"):
-        life.sign(life.servers["n2"], change.format(1000), "ops")
-        for watts in (998, 999, 1000):
-            life.sign(life.servers["n1"], f"power budget set r01 {watts}W --yes --wait 0s")
-    site.until(lambda: all(map(life.is_current, life.servers.values())))
-    site.restart_as("n2", "0.4.0")
-    refusal = site.sign("n1", "cluster operator remove ops", 1).output
-    type_in(site, printed_command(refusal, "cluster revoke"))
-    attempt = site.run("n1", f"{change.format(950)} --operator-dir {life.key_folder('ops')}")
-    assert attempt.exit_code != 0
-    assert "revoked" in attempt.output
 
 
 def cluster_unfreeze():

@@ -290,7 +290,7 @@ def without_evidence(folder):
 
     racks.restart("n3", "0.7.0")
     racks.fit("older agent", 12)
-    assert racks.reason() == "the agent of n3 is older than 0.8.0"
+    assert racks.reason() == "the agent of n3 is older than 0.11.0"
 
 
 def absent_agent(folder):

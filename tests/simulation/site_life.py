@@ -98,6 +98,13 @@ class Site(Row):
     def apply(self, name="n1", options="", exit_code=0):
         return self.sign(name, f"power site apply site.toml {options}", exit_code).output
 
+    def store_fixed_rack(self, *, r01_watts, r02_watts, row_watts):
+        """Sign a row in which r02 is a static load, as earlier releases did for its old agents."""
+        self.sign("n1", f"power budget set r01 {r01_watts}W")
+        self.sign("n1", f"power budget set r02 {r02_watts}W")
+        self.sign("n1", f"power budget set row:a {row_watts}W --racks r01")
+        self.sign("n1", f"power slot add row:a rack:r02 --static {r02_watts}W")
+
     def actions(self, file="site.toml"):
         steps = self.keyed("n4", f"power site plan {file} --json").document["steps"]
         return [(one["action"], one["domain"]) for one in steps]
@@ -358,21 +365,22 @@ def set_version(site, name, version):
 
 
 def upgrade(site):
-    """A rack has an agent that is too old to share a budget with other racks.
+    """An earlier release has stored a rack as fixed, so the row counts it as a constant load.
 
-    The row's budget counts that rack as a constant load until the agent is upgraded.
+    A site file converts the rack once its agents are supported and the row's budget has room.
     """
 
     def write(rack_watts, row_watts):
-        site.write(9000, row_watts, 2000)
-        table = "[racks.r02]\nbudget = "
-        text = Path("site.toml").read_text()
-        Path("site.toml").write_text(text.replace(f'{table}"4 kW"', f"{table}{rack_watts}"))
+        Path("site.toml").write_text(
+            f'domains.row-a = {{ budget = {row_watts}, contains = ["r01", "r02"] }}\n'
+            "racks.r01 = { budget = 4000 }\n"
+            f"racks.r02 = {{ budget = {rack_watts} }}\n"
+        )
 
     site.load(1.0, *RACKS)
-    set_version(site, "n3", "0.3.0")
+    site.store_fixed_rack(r01_watts=4000, r02_watts=1600, row_watts=3400)
     write(1600, 3400)
-    assert "r02 has agents older than 0.4.0" in site.apply()
+    assert "r02 stays fixed" in site.apply()
     site.keep({ROW_A: 3400, ("r02",): 1600})
     assert list(site.tree("row-a")) == ["row:a", "rack:r01", "rack:r02"]
     assert len(site.run("n4", "power status --json").document["currencies"]) == 1
@@ -384,6 +392,7 @@ def upgrade(site):
     site.keep({ROW_A: 3400, ("r02",): 1900})
     site.apply()
     site.until(lambda: site.caps_in(("r02",)) > 1700)
+    set_version(site, "n3", "0.10.0")  # a cut is still possible
     write(1400, 2900)
     site.apply()
     site.keep({ROW_A: 2900, ("r02",): 1400})
@@ -391,7 +400,7 @@ def upgrade(site):
     assert "Nothing to change" in site.apply()
 
     set_version(site, "n3", "")
-    assert "r02 is upgraded, but" in site.apply()
+    assert "r02 stays fixed" in site.apply()
     assert site.actions() == []
     write(4000, 4200)
     site.keep({ROW_A: 4200})

@@ -69,7 +69,7 @@ FAULTS = {
     "older-member-forgotten": (
         TWO_NODES,
         f"{BUDGET}; add-key n1; switch-version n2; wait 10; down n2 stop; restart n1 kill; "
-        "wait 10; budget n1 0.2 0 ops 0",
+        "wait 10; budget n1 1.2 0 ops 0",
         "older-member",
     ),
     "revocation-revives-limits": (
@@ -660,12 +660,12 @@ def test_new_server_takes_over_a_rack_whose_members_are_all_destroyed():
     assert "n4: takes slot u01" in transcript(TWO_RACKS, steps)
 
 
-def test_older_member_in_another_rack_blocks_a_restricted_key_while_down():
+def test_older_member_in_another_rack_blocks_a_new_budget_while_down():
     steps = (
         "add-key n1; switch-version n3; wait 10; wait 10; down n3 kill; restart n1 kill; wait 10"
     )
 
-    assert "older than 0.3.0" in transcript(TWO_RACKS, f"{steps}; budget n1 0.4 0 ops 0")
+    assert "older than 0.11.0" in transcript(TWO_RACKS, f"{steps}; budget n1 0.4 0 ops 0")
 
 
 def test_budget_set_does_not_count_an_observing_node_as_enforcing():

@@ -11,7 +11,7 @@ def play(*scenario):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("node", ["healthy", "dead", "partitioned", "observing", "older"])
+@pytest.mark.parametrize("node", ["healthy", "dead", "partitioned", "observing"])
 def test_exit_code_of_every_change_matches_the_hardware(node):
     play("exit_codes_match_the_hardware", node)
 

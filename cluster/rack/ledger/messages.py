@@ -154,15 +154,6 @@ class OverloadReport:
     """The cut, relative to the watts above the floors."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AllowanceLoan:
-    """Gives the receiver energy that the sender's allowance permitted, and that it did not use."""
-
-    stamp: int
-    """Increases with each loan from a lender."""
-    joules: int
-
-
 Message: TypeAlias = (
     AccountUpdate
     | Grant
@@ -173,7 +164,6 @@ Message: TypeAlias = (
     | RollbackResponse
     | OverloadReport
     | RackReport
-    | AllowanceLoan
 )
 
 
@@ -209,8 +199,6 @@ def _encode(message: Message) -> Document:
             return "excess", stamp, cut_ppm
         case RackReport():
             return "rack", *encode_rack_report(message)
-        case AllowanceLoan(stamp=stamp, joules=joules):
-            return "loan", stamp, joules
 
 
 def decode_message(data: bytes) -> tuple[PowerDomainId, Message]:
@@ -256,8 +244,6 @@ def _decode(document: Document) -> Message:
             return OverloadReport(stamp=read_number(stamp), cut_ppm=read_number(cut_ppm))
         case "rack", *report:
             return decode_rack_report(tuple(report))
-        case "loan", stamp, joules:
-            return AllowanceLoan(stamp=read_number(stamp), joules=read_number(joules))
         case _:
             raise Malformed("unsupported power ledger message")
 

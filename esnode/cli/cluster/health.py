@@ -15,7 +15,6 @@ from esnode.cli.cluster.discovery import is_discovering
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED
 from esnode.display.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
 from esnode.display.filter import BadExpression
-from esnode.readings._older_power import draw_of_group
 from esnode.readings.codes import warning_meanings
 from esnode.readings.schemas.cluster import ClusterStatus, MemberStatus, RackStatus
 
@@ -92,7 +91,7 @@ def _is_over_cap(rack: RackStatus) -> bool:
     nodes_watts = figure(find(rack["power"].get("draw_watts"), "value"))
     pairs = (
         (nodes_watts, whole_figure(caps)),  # caps bound only the nodes
-        (draw_of_group(rack)["value"], whole_figure(budget)),
+        (rack["power"]["total_draw_watts"]["value"], whole_figure(budget)),
         (figure(find(caps, "value")), whole_figure(budget)),
     )
     return any(value is not None and limit is not None and value > limit for value, limit in pairs)

@@ -48,7 +48,6 @@ from esnode.display.freeze import freeze_line
 from esnode.display.power import _usable_prefix
 from esnode.display.site_tree import _fold_tree, indented_name, notes_of, overview_rows
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
-from esnode.readings._older_power import draw_of_group
 from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.cluster import (
     ClusterStatus,
@@ -330,7 +329,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     def is_known(name: str) -> bool:
         return figure(find(power, name, "value")) is not None
 
-    total = draw_of_group(document["cluster"])
+    total = document["cluster"]["power"]["total_draw_watts"]
     draw = total["value"]
     reporting = _partial_count(total)
     draw_text = quantity(total, lambda value: long_watts(value, style.units))
@@ -377,9 +376,9 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
 def _budgeted_racks(document: ClusterStatus, style: TableStyle) -> str:
     """Draw against budget over the racks that have a budget; empty if there are none."""
     racks = [
-        (draw, budget, draw_of_group(rack)["estimated"])
+        (draw, budget, rack["power"]["total_draw_watts"]["estimated"])
         for rack in document["racks"]
-        if (draw := draw_of_group(rack)["value"]) is not None
+        if (draw := rack["power"]["total_draw_watts"]["value"]) is not None
         and (budget := whole_figure(find(rack, "power", "budget_watts")))
     ]
     if not 0 < len(racks) < len(document["racks"]):

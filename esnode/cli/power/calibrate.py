@@ -165,8 +165,6 @@ def calibrate(
         )
     agent = control_endpoint(ctx)
     plan = fetch(agent, CALIBRATION_PLAN)
-    if (self_test or apply) and "reserve_watts" not in plan:
-        fail("the agent is too old for --self-test and --apply; upgrade it", code=EXIT_DEGRADED)
     file = _settings_file(agent) if apply else None
     note(fitted(_describe_plan(plan, command, options["hold_seconds"]), indent=0))
     if self_test:

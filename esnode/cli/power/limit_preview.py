@@ -21,7 +21,6 @@ from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.quantities import percent_text
 from esnode.power.curtailment.plan import RackTarget
 from esnode.readings._domain_draw import complete_watts
-from esnode.readings._older_power import draw_of_domain
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 from esnode.sdk._base.context import PowerContext, read_domain_power, read_rack_power
@@ -120,7 +119,7 @@ def _draw_watts(
     if may_ask and all(domain["currency"] != domain_id for domain in domains):
         domains = read_domain_power(session, context, domain_id)["currencies"]
     domain = next((domain for domain in domains if domain["currency"] == domain_id), None)
-    return None if domain is None else complete_watts(draw_of_domain(domain))
+    return None if domain is None else complete_watts(domain["total_draw"])
 
 
 def _parked(session: Session, context: PowerContext, target: RackTarget) -> str:

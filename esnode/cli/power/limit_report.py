@@ -110,7 +110,7 @@ def report(
     if limit["state"] == "scheduled" and not records:
         start = utc_text(limit["start_unix_seconds"])
         fail(f"limit {limit_id} has no record; it next starts at {start}", code=EXIT_DEGRADED)
-    # An older or a concurrent command can take a rack out of the limited domain.
+    # A concurrent command can take a rack out of the limited domain.
     for rack in racks:
         left_at = limit.get("departures_unix_seconds", {}).get(rack["rack"])
         if left_at and rack["record"] and left_at < rack["record"]["end_unix_seconds"]:
@@ -190,7 +190,7 @@ def _read_rack(
                 record = msgspec.convert(answer["record"], Occurrence)
                 records.append((record, node.name, answer["now_unix_seconds"]))
         except (AgentRefused, AgentUnreachable, KeyError, TypeError, msgspec.ValidationError):
-            problems.append(f"{node.name} did not answer, or is older than 0.3.0")
+            problems.append(f"{node.name} did not answer")
     if not records:
         return report_rack(rack, None, None, f"no record: {'; '.join(problems) or 'no nodes'}")
     # The latest occurrence, and of that the most complete record.

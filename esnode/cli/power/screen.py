@@ -38,7 +38,6 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.report._verdict import unmet_faults
 from esnode.readings._domain_draw import METERED
 from esnode.readings._feedback import draw_prefix
-from esnode.readings._older_power import draw_of_domain
 from esnode.readings._power_states import SLOTS_WITHOUT_NODE, NodePowerState, SlotState
 from esnode.readings.schemas._draw import DomainDraw
 from esnode.readings.schemas._meters import MeterTotal
@@ -165,7 +164,7 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: MeterTotal | None) 
     grade_text = style.paint(f"grade {grade}", colour)
     kind, _, name = cell_text(domain["currency"]).partition(":")
     lines = [f"{kind.upper()} {name}  {grade_text}: {reason}"]
-    totals = _totals(domain, style, has_meter=meter is not None)
+    totals = _totals(domain, style)
     if verdict := domain.get("verdict"):
         protection = power_text(verdict, style.units, style.paint)
         answer = (protection, *coverage_lines(verdict), *work_lines(verdict))
@@ -177,9 +176,7 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: MeterTotal | None) 
     return "\n".join([*lines, *_domain_notes(domain)])
 
 
-def _totals(
-    domain: DomainStatus, style: TableStyle, *, has_meter: bool
-) -> list[tuple[str, str, str]]:
+def _totals(domain: DomainStatus, style: TableStyle) -> list[tuple[str, str, str]]:
     """Return the label, value and comment of each total."""
 
     def watts(value: Any) -> str:
@@ -187,7 +184,7 @@ def _totals(
 
     budget = domain["budget_watts"]
     limit = domain.get("limit")
-    draw = draw_of_domain(domain, has_meter=has_meter)
+    draw = domain["total_draw"]
     margin = figure(domain.get("margin_ratio"))
     margin_text = UNKNOWN if margin is None else f"{percent(margin)}%"
     sharing = f"after {margin_text} margin and {watts(domain.get('floors_watts'))} of floors"
@@ -466,7 +463,7 @@ def render_other_rack(rack: OtherRack, asked: str, style: TableStyle) -> str:
     if power.get("is_answered") is False:
         reason = "none of its nodes responded"
 
-    draw = power.get("total_draw_watts") or power.get("draw_watts")
+    draw = power.get("total_draw_watts")
     return "\n".join(
         [
             f"RACK {name}, as seen from rack {cell_text(asked)}: totals only; {reason}",

@@ -26,7 +26,6 @@ from esnode.display.table import TableStyle
 from esnode.inputs._ranges import choices_text
 from esnode.power.report._verdict import domain_problem
 from esnode.readings._domain_draw import with_draw
-from esnode.readings._older_power import draw_of_domain
 from esnode.readings._power_states import FAULTY_NODE_STATES
 from esnode.readings.schemas._other_rack import OtherRack, OtherRackPower, OtherRackStatus
 from esnode.readings.schemas.cluster import RackStatus
@@ -156,7 +155,6 @@ def exit_code(document: _Status) -> int:
 def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> _Status:
     """Fetch the power document of the local rack, or the totals and slots of another."""
     from esnode._fetch import fetch
-    from esnode.client import AgentRefused
     from esnode.power.site.names import resolve_name
     from esnode.readings._routes.cluster import CLUSTER_STATUS
     from esnode.readings._routes.power import RACK_POWER
@@ -187,12 +185,7 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> _Status:
             fail(f"unknown rack {rack}; known racks: {choices}", code=EXIT_USAGE)
 
     totals = rack_row.get("power") or {}
-    try:
-        detail = fetch(endpoint, RACK_POWER, rack)
-    except AgentRefused as error:
-        if error.status != 404:  # 404: an older agent, which only has totals
-            raise
-        return _other_rack(agent_rack, rack_row, totals)
+    detail = fetch(endpoint, RACK_POWER, rack)
     listed = [_with_site_verdict(domain, rack_row) for domain in detail.get("currencies") or ()]
     return _other_rack(agent_rack, rack_row, {**totals, **detail, "currencies": listed})
 
@@ -208,7 +201,7 @@ def _with_site_verdict(domain: DomainStatus, rack: RackStatus) -> DomainStatus:
     """Only the cluster status knows what the budgets above a rack have left."""
     if "verdict" not in rack:
         return domain
-    return {**domain, "verdict": with_draw(rack["verdict"], draw_of_domain(domain))}
+    return {**domain, "verdict": with_draw(rack["verdict"], domain["total_draw"])}
 
 
 def _watch(

@@ -18,7 +18,6 @@ from esnode.display._folding import ROWS_MAX, folded_warnings
 from esnode.display._free_gpus import counts_text
 from esnode.display.cluster_text import count, long_watts, quantity
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
-from esnode.readings._older_power import draw_of_group
 from esnode.readings.schemas.cluster import ClusterSummary, MemberStatus, RackStatus
 
 _WARNINGS = (fields.text("SUBJECT", "subject"), fields.prose("WARNING", "text"))
@@ -151,7 +150,7 @@ def _summary(cluster: ClusterSummary, *, is_over: bool) -> Facts:
         ]
         return ", ".join(shown) or ("none" if known else "-")
 
-    total = draw_of_group(cluster)
+    total = cluster["power"]["total_draw_watts"]
     draw = quantity(total, long_watts)
     budget = quantity(cluster["power"]["budget_watts"], long_watts)
     scale = watts_of(cluster, "budget")

@@ -12,7 +12,6 @@ from esnode.display.cluster_text import cell_text, figure, find
 from esnode.display.columns import Row
 from esnode.display.gpu_names import named_gpus
 from esnode.display.text import UNKNOWN, number, size
-from esnode.readings._older_power import draw_of_group
 from esnode.readings.schemas.cluster import MemberStatus, Quantity, RackStatus
 from esnode.readings.schemas.status import NodeStatus
 
@@ -31,7 +30,7 @@ def watts_of(row: Row, name: str) -> float | None:
 def _draw_of(row: Row) -> Quantity:
     """Return the draw of a node, or the total draw of a rack or the cluster."""
     if "nodes" in row:
-        return draw_of_group(cast("RackStatus", row))
+        return cast("RackStatus", row)["power"]["total_draw_watts"]
     return cast("MemberStatus", row)["power"]["draw_watts"]
 
 

@@ -43,7 +43,6 @@ from esnode.display.power import (
 )
 from esnode.display.text import number
 from esnode.power.report._observed import is_only_observed
-from esnode.readings._older_power import draw_of_domain, draw_of_group
 from esnode.readings.schemas.cluster import MemberStatus, Quantity, RackStatus
 from esnode.readings.schemas.power import DeviceStatus, DomainStatus, SlotStatus
 from esnode.readings.schemas.status import NodeStatus
@@ -228,7 +227,9 @@ def _rack(
         "id": rack["id"],
         "name": f"{'▾' if is_open else '▸'} {rack['id']}",
         "has_children": True,
-        "draw": _newer(draw_of_group(rack), draw_of_domain(domain)["watts"] if domain else None),
+        "draw": _newer(
+            rack["power"]["total_draw_watts"], domain["total_draw"]["watts"] if domain else None
+        ),
         "cap": _newer(rack["power"]["cap_watts"], domain["caps_watts"] if domain else None),
         "scale": budget or watts_of(rack, "cap"),
         "set_by": "operator" if budget else None,
@@ -394,7 +395,7 @@ def _with_predictions(view: View, budget: DomainStatus) -> DomainStatus:
 
 
 def _draw_gauge(view: View, rack: str, budget: DomainStatus) -> Graphic:
-    draw = draw_of_domain(budget)["watts"]
+    draw = budget["total_draw"]["watts"]
     allowed = _allowed_watts(budget)
     bound = "limit" if allowed < budget["budget_watts"] else "budget"
     text = "unknown" if draw is None else f"{draw:,.0f} W, {draw / allowed:.0%} of the {bound}"

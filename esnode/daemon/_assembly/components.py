@@ -40,7 +40,7 @@ from esnode.policy.serving_reserves import ServingReserves
 from esnode.power._held_back import SiteLimitMonitor
 from esnode.power.curtailment._fallback_recorder import FallbackRecorder
 from esnode.power.curtailment.recorder import LimitRecorder
-from esnode.readings._features import Release
+from esnode.readings.releases import Release
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.telemetry.worker import Clock

@@ -37,7 +37,7 @@ from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.rack.mounts import ephemeral_reason
 from esnode.power.rack.rack_state import RackStateCache
 from esnode.power.report.audit import PowerAudit
-from esnode.readings._features import Release
+from esnode.readings.releases import Release
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 

@@ -9,6 +9,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from cluster.rack._unmet import UnmetKind
+from esnode.readings.releases import OLDEST_SUPPORTED_VERSION
 
 
 class Effect(Enum):
@@ -122,9 +123,9 @@ TRAITS: dict[str, Traits] = {
     ),
     UnmetKind.OLDER_AGENT: Traits(
         Effect.RISK,
-        "an agent before 0.7.0 starts uncapped after losing its state directory, unless it has "
-        "power_budget_racks, which it does not report",
-        f"Upgrade the agent. Until then, run {_REQUIRE_BUDGET}",
+        f"the agent is older than {OLDEST_SUPPORTED_VERSION}, so it gets no jobs, its peers count "
+        "it at its cap, and no budget can be created, raised or rearranged",
+        "Upgrade the agent.",
     ),
     UnmetKind.BUDGET_RACKS_MISMATCH: Traits(
         Effect.RISK,

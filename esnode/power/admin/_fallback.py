@@ -152,7 +152,7 @@ def check_meters(fallback: Fallback, meters: Mapping[str, FeedMeter], role: str)
             raise PowerCommandError(
                 f"no agent reads a meter {name} here (known: "
                 f"{shortened_list(sorted(meters) or ['none'])}); add a [[drivers]] table with that "
-                f'id and role = "{role}", and reload the agents. Agents before 0.5.0 do not count'
+                f'id and role = "{role}", and reload the agents'
             )
         if interval > INTERVAL_SECONDS_MAX:
             raise PowerCommandError(

@@ -132,24 +132,13 @@ def plan_budget(
     """Build the budget command and preview its effect.
 
     Raises:
-        PowerCommandError: the budget is out of range, or an agent is too old to apply it.
+        PowerCommandError: the budget is out of range.
 
     `settles` names the conflicting budget records that this command supersedes, if operators have
     signed different budgets concurrently.
     """
     if watts < lowest_budget_watts(config):
         raise _budget_too_low(config, watts, machines)
-    support = {} if domain is None else domain.layout_support or {}
-    outdated = [
-        node.name
-        for node in machines
-        if support.get(node.node_id) is False and node.node_id in config.holders
-    ]
-    if outdated and config.changed_layout is not None:
-        raise PowerCommandError(
-            f"upgrade {', '.join(outdated)} first: an older esnode agent would compute its cap "
-            "from the rack's original slots and margin"
-        )
     if watts > WATTS_MAX:
         raise PowerCommandError(f"the budget cannot exceed {watts_text(WATTS_MAX)}", is_usage=True)
     shared = config.layout.shared_watts(peak_watts or watts)

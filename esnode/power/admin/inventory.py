@@ -102,11 +102,8 @@ class InventoryDomain:
     slots: tuple[InventorySlot, ...]
     absent: tuple[str, ...] = ()
     """Nodes whose closing statement a pending retirement still needs."""
-    layout_support: Mapping[NodeId, bool] | None = None
-    """For each reporting node: whether its agent supports changes to slots and margin. None if
-    the queried agent is itself too old."""
-    nesting_support: Mapping[NodeId, bool] | None = None
-    """The same for domains above the rack."""
+    reporting_nodes: frozenset[NodeId] = frozenset()
+    """The nodes whose power report is fresh, including those that have no slot yet."""
 
     def slot_of(self, node_id: NodeId) -> InventorySlot | None:
         """Return the node's slot, if any."""
@@ -155,8 +152,7 @@ def read_domains(power: PowerDocument) -> tuple[InventoryDomain, ...]:
             version=integer_of(domain, "version"),
             slots=tuple(_read_slot(slot) for slot in domain["slots"]),
             absent=tuple(str(name) for name in find(domain, "closing", "absent") or ()),
-            layout_support=_read_support(domain.get("layout_support")),
-            nesting_support=_read_support(domain.get("nesting_support")),
+            reporting_nodes=frozenset(map(NodeId.parse, domain["layout_support"])),
         )
         for domain in power["currencies"]
     )
@@ -167,12 +163,6 @@ def find_domain(
 ) -> InventoryDomain | None:
     """Return the power domain with this name, if any."""
     return next((domain for domain in domains if domain.domain_id == domain_id), None)
-
-
-def _read_support(value: Mapping[str, bool] | None) -> dict[NodeId, bool] | None:
-    if value is None:
-        return None
-    return {NodeId.parse(node_id): flag is True for node_id, flag in value.items()}
 
 
 def _read_slot(document: SlotStatus) -> InventorySlot:

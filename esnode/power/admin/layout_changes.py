@@ -31,7 +31,6 @@ from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.budgets import CapChange, cap_changes, parked_slots
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
-from esnode.power.admin.node_lookup import rack_of
 from esnode.power.admin.peaks import check_peak_margin
 from esnode.power.admin.quantities import watts_text
 
@@ -127,13 +126,12 @@ def _coverable(
     out.
     """
     by_id = {node.node_id: node for node in machines}
-    support = domain.nesting_support or {}
     reporting = {
         node_id for node_id in config.holders if node_id in by_id and by_id[node_id].is_reporting
     }
 
     # Every reporting member must be able to make up for the others, and there must be one.
-    if not reporting or not all(map(support.get, reporting)):
+    if not reporting or not reporting <= domain.reporting_nodes:
         return {}
     changed = {slot.name for slot in change.slots}
     names = {}
@@ -191,22 +189,14 @@ def _vacancy_advice(config: DomainConfig, change: ChangePrepared) -> str:
     )
 
 
-def support_problems(machine: InventoryNode, domain: InventoryDomain) -> list[str]:
+def reporting_problems(machine: InventoryNode, domain: InventoryDomain) -> list[str]:
     """Return why a node cannot take part in a change to slots or margin; empty if it can."""
-    if domain.layout_support is None and not machine.is_queried:
-        return []  # the local agent is too old to know, and gets its own error
-    is_supported = domain.layout_support is not None and domain.layout_support.get(machine.node_id)
     if not machine.is_reporting:
         return [_not_reporting(machine.name, udp_advice([machine], [machine.node_id]))]
-    if is_supported is None:
+    if machine.node_id not in domain.reporting_nodes:
         return [
             f"{machine.name} is {machine.state}, but is not reporting its power state in "
             f"{domain.domain_id}. Retry in a few seconds, or check `esnode power status` there"
-        ]
-    if not is_supported:
-        return [
-            f"{machine.name} runs an older esnode agent that ignores changes to slots and margin. "
-            f"Upgrade {machine.name} and try again"
         ]
     return []
 
@@ -280,18 +270,13 @@ def _node_problems(
     machines: Sequence[InventoryNode],
     covered: Collection[NodeId],
 ) -> list[str]:
-    """Return why any node that must acknowledge a change, or apply it later, cannot."""
+    """Return why any node that must acknowledge a change cannot."""
     holders = [node_id for node_id in config.holders if node_id not in covered]
     listed = {node.node_id for node in machines}
     problems = [_not_reporting(node_id.short) for node_id in holders if node_id not in listed]
     for machine in machines:
-        # Besides the members, check older agents in the rack, and a local agent too old to report
-        # which agents support the change.
-        is_in_rack = machine.rack == rack_of(config.domain_id) and machine.is_reporting
-        is_old = (domain.layout_support or {}).get(machine.node_id) is False
-        is_old_local = machine.is_queried and domain.layout_support is None
-        if machine.node_id in holders or is_old_local or (is_in_rack and is_old):
-            problems += support_problems(machine, domain)
+        if machine.node_id in holders:
+            problems += reporting_problems(machine, domain)
     return problems
 
 

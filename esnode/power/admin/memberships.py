@@ -28,7 +28,7 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
-from esnode.power.admin.layout_changes import check_no_pending_change, support_problems
+from esnode.power.admin.layout_changes import check_no_pending_change, reporting_problems
 from esnode.power.admin.node_lookup import check_rack
 
 FRESH_SECONDS = 10.0
@@ -182,7 +182,7 @@ def is_member(config: DomainConfig, node_id: NodeId, domain: InventoryDomain | N
 def _check_layout(config: DomainConfig, newcomer: SlotAssignment, domain: InventoryDomain) -> None:
     """Refuse an agent that would ignore earlier changes, and a slot that is being removed."""
     if config.changed_layout is not None:
-        raise_if_any(support_problems(newcomer.machine, domain))
+        raise_if_any(reporting_problems(newcomer.machine, domain))
     if newcomer.slot in config.layout.pending_removals:
         check_no_pending_change(config)
 

@@ -2,8 +2,8 @@
 
 A node in a row is a member of both budgets, and obeys the lower cap.
 
-A rack normally appears in such a domain with all of its slots. A *fixed* rack, whose agents cannot
-share power across racks, appears as one static load.
+A rack normally appears in such a domain with all of its slots. An earlier release may have stored
+a rack as *fixed*: it then appears as one static load, until a site file is applied.
 """
 
 import re
@@ -74,17 +74,9 @@ def check_domain_name(name: str) -> None:
         )
 
 
-def nested_spec(
-    domain_id: str, budget_watts: int, racks: Sequence[DomainConfig], fixed: Sequence[DomainConfig]
-) -> RackSpec:
+def nested_spec(domain_id: str, budget_watts: int, racks: Sequence[DomainConfig]) -> RackSpec:
     """Return a domain with every slot and static load of these racks, and their largest margin."""
     slots = [slot for config in racks for slot in nested_slots(config)]
-    slots += [
-        SlotSpec(
-            name=fixed_rack.domain_id, node=None, floor_watts=fixed_rack.limit_watts, is_static=True
-        )
-        for fixed_rack in fixed
-    ]
     if not fits_genesis(domain_id, [slot.name for slot in slots]):
         raise PowerCommandError(
             f"these racks have {len(slots)} slots, and a power domain can have "
@@ -153,6 +145,6 @@ def check_any_member(racks: Collection[str], fixed: Collection[str]) -> None:
     """Refuse a domain that no node would enforce."""
     if set(racks) <= set(fixed):
         raise PowerCommandError(
-            f"every rack of the domain ({shortened_list(sorted(racks))}) has an agent older than "
-            "0.4.0, which cannot share power across racks; upgrade at least one rack"
+            f"every rack of the domain ({shortened_list(sorted(racks))}) would be a static load, "
+            "so no node would enforce its budget; keep a rack that shares its power"
         )

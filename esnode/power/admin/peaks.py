@@ -1,6 +1,6 @@
 """Validates a peak for a power domain's budget."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX
@@ -40,12 +40,11 @@ def check_peak(
     *,
     config: DomainConfig | None,
     machines: Sequence[InventoryNode],
-    support: Mapping[str, bool],
 ) -> tuple[str, ...]:
-    """Return the notes for the preview. `support` has the domain's reporting nodes.
+    """Return the notes for the preview.
 
     Raises:
-        PowerCommandError: the peak is invalid, or an agent may be unable to hold the budget.
+        PowerCommandError: the peak is invalid, or the margin is too small for a peak.
     """
     check_peak_range(rack, budget_watts, peak_watts)
     nodes = [
@@ -53,18 +52,6 @@ def check_peak(
         for node in machines
         if (node.rack == rack and node.is_reporting) or (config and node.node_id in config.holders)
     ]
-    if older := [node.name for node in nodes if support.get(node.node_id.hex()) is False]:
-        raise PowerCommandError(
-            f"upgrade {', '.join(older)} first: an older esnode agent does not support --peak"
-        )
-    # A rack that already has a peak must be able to lower it while a node is down.
-    unknown = [node.name for node in nodes if node.node_id.hex() not in support]
-    if unknown and (config is None or config.peak_watts is None):
-        place = rack if ":" in rack else f"rack {rack}"
-        raise PowerCommandError(
-            f"cannot verify that {', '.join(unknown)} can hold a peak: run this command on an "
-            f"upgraded node of {place}, while all its nodes are reporting"
-        )
 
     # The peak must suit the present margin and every margin that a pending change would set.
     if config is not None:

@@ -12,7 +12,6 @@ from cluster.rack.ledger.commands import BudgetSet
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX
 from esnode.inputs.errors import shortened_list
-from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import check_no_pending_change
 from esnode.power.admin.quantities import watts_text
@@ -23,24 +22,18 @@ def plan_removal(
     config: DomainConfig,
     *,
     machines: Sequence[InventoryNode],
-    support: Mapping[str, bool],
     settles: tuple[bytes, ...],
     documents: Mapping[NodeId, NodePowerStatus] | None = None,
 ) -> tuple[BudgetSet, list[str]]:
-    """Return the command and its warnings. `support` says by node ID which agents are current.
+    """Return the command and its warnings.
 
     `documents` are the nodes' power documents. A node without one counts at its maximum.
 
     Raises:
-        PowerCommandError: a change is pending, or an agent is too old.
+        PowerCommandError: a change is pending.
     """
     check_no_pending_change(config)
     nodes = [node for node in machines if node.node_id in config.holders]
-    if older := [node.name for node in nodes if support.get(node.node_id.hex()) is False]:
-        raise PowerCommandError(
-            f"upgrade {', '.join(older)} first: an older esnode agent may stay capped after the "
-            "budget is removed"
-        )
     documents = documents or {}
     highest = [
         node.highest_watts - _withheld_watts(documents.get(node.node_id))

@@ -38,8 +38,8 @@ from esnode.power.admin.layout_changes import (
     check_room,
     floor_for,
     plan_change,
+    reporting_problems,
     slot_name,
-    support_problems,
 )
 from esnode.power.admin.memberships import SlotAssignment, plan_join
 
@@ -114,7 +114,7 @@ def next_slot_command(
             slots = [
                 slot for slot in _free_slots(config) if slot.floor_watts >= floor_for(node, None)
             ]
-            if slots and not support_problems(node, domain):
+            if slots and not reporting_problems(node, domain):
                 assignment = SlotAssignment(machine=node, slot=slots[0].name)
                 plan_join(config, assignment, domain=domain, machines=machines)  # only validates
                 claim = claim_slot(config.domain_id, slots[0], node.node_id)
@@ -232,7 +232,7 @@ def _why_waiting(
         )
     if node.lowest_watts is None:
         return f"{node.name} reports no power limits; check its driver"
-    if problems := support_problems(node, domain):
+    if problems := reporting_problems(node, domain):
         return problems[0]
     return f"{node.name} waits for a slot: all {declared.nodes} are taken. Raise nodes"
 

@@ -22,7 +22,7 @@ from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.inputs.errors import shortened_list
-from esnode.readings._features import Feature
+from esnode.readings.releases import OLDEST_SUPPORTED_VERSION
 from esnode.runtime.clock import unix_seconds
 
 _UNCOVERED_REASON = (
@@ -142,9 +142,7 @@ class Fallbacks:
         if len(names := [one.name for one in settled if not one.is_reporting]) > 1:
             return f"no report from the agents of {shortened_list(names)}"
         if names := [one.name for one in members if one.is_older]:
-            return (
-                f"the agent of {shortened_list(names)} is older than {Feature.SECOND_FEED.version}"
-            )
+            return f"the agent of {shortened_list(names)} is older than {OLDEST_SUPPORTED_VERSION}"
         if names := [one.name for one in members if one.has_supply_fault]:
             return f"a power supply of {shortened_list(names)} has failed or is missing"
         return ""

@@ -38,8 +38,8 @@ from esnode.power.rack.node_racks import NodeRacks
 from esnode.power.report._fallback import fallback_limits
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, RowFact
-from esnode.readings._features import Feature, Release, lacks
 from esnode.readings._feedback import feedback_source
+from esnode.readings.releases import Release, is_unsupported
 
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView
@@ -192,7 +192,7 @@ class RackStateCache:
                 for (domain_id, node_id), (row, at) in self._rows.items()
                 if domain_id == key
                 and now - at <= ROW_ALIVE_SECONDS
-                and not lacks(Feature.FALLBACKS, self.release_of(node_id))
+                and not self._is_unsupported(node_id)
             }
             readings = self.feed_readings(role, now, config.holders)
             self.fallbacks.update(
@@ -215,7 +215,6 @@ class RackStateCache:
         for node_id in config.holders:
             peer = self._rack_peers.get(node_id)
             known = peer or self._remote.get(node_id)
-            is_older = lacks(Feature.SECOND_FEED, self.release_of(node_id))
             # An observer has no account to report. Its domain is not enforced at all.
             is_exempt = node_id == self.own_id or (peer is not None and is_observing(peer.state))
             # Only a rack's own nodes hear of its supplies, and all members must decide alike.
@@ -225,7 +224,7 @@ class RackStateCache:
                     node_id=node_id,
                     name=known.name if known else node_id.short,
                     is_reporting=node_id in reacting or is_exempt,
-                    is_older=is_older,
+                    is_older=self._is_unsupported(node_id),
                     has_supply_fault=ConditionKind.SUPPLY_FAULT in flags,
                 )
             )
@@ -421,6 +420,7 @@ class RackStateCache:
                 is_quarantined=ConditionKind.POWER_QUARANTINED in state.flags,
                 domain_meters=state.domain_meters,
                 checks=state.power_checks,
+                is_unsupported=self._is_unsupported(node_id),
                 work=state.work,
                 needed_floor_watts=state.power_lowest_watts,
                 highest_watts=state.power_highest_watts,
@@ -465,38 +465,35 @@ class RackStateCache:
         return caps
 
     def _pooled_draws(self) -> dict[NodeId, PooledDraw]:
-        """Return the last pooled draw of each node in this rack."""
+        """Return the last pooled draw of each rack node. Unsupported agents do not pool."""
         return {
-            node_id: PooledDraw(state.pooled_draw_watts, at)
+            node_id: PooledDraw(
+                None if self._is_unsupported(node_id) else state.pooled_draw_watts, at
+            )
             for node_id, (_, state, at) in self._rack_peers.items()
         }
 
     def _relays_pooled_draws(self) -> bool:
-        """Whether other racks learn this node's pooled draw. An older peer's reports omit it."""
+        """Whether other racks learn this node's pooled draw. An unsupported peer may omit it."""
         return not self._remote or not any(
-            lacks(Feature.POOLING, peer.state.agent_version)
-            for node_id, peer in self._rack_peers.items()
+            self._is_unsupported(node_id)
+            for node_id in self._rack_peers
             if node_id not in self._unanswering
         )
 
     def older_peers(self) -> frozenset[NodeId]:
-        """Return the budget's members whose agents cannot be relied on to hold a mean.
-
-        They know neither peaks nor demand forecasts, or not why a fallback applies.
-        """
-        holders = {node_id for config in self.domain_configs.values() for node_id in config.holders}
-        outside_fallback = frozenset(
+        """Return the budgets' members that run an unsupported agent, and so may hold no mean."""
+        return frozenset(
             node_id
             for config in self.domain_configs.values()
-            if config.fallback and config.fallback.restores_rating
             for node_id in config.holders
-            if lacks(Feature.SECOND_FEED, self.release_of(node_id))
+            if self._is_unsupported(node_id)
         )
-        return outside_fallback.union(
-            node_id
-            for node_id, peer in self._rack_peers.items()
-            if peer.state.budget_control is None and node_id in holders
-        )
+
+    def _is_unsupported(self, node_id: NodeId) -> bool:
+        """A rack peer's own report is more exact, and more recent, than the remembered release."""
+        peer = self._rack_peers.get(node_id)
+        return is_unsupported(peer.state.agent_version if peer else self.release_of(node_id))
 
     def unreported_holders(self) -> set[NodeId]:
         """Return the other members whose account in some domain has never been reported."""

@@ -69,7 +69,7 @@ def rack_facts(
             RackNodeFacts(
                 name=report.name,
                 findings=findings,
-                is_older_agent=report.checks is None,
+                is_older_agent=report.is_unsupported,
                 is_reporting=is_reporting,
                 may_be_reinstalled=node_id in floors and _may_be_reinstalled(report),
                 is_observing=report.is_observing,

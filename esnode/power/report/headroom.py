@@ -13,7 +13,6 @@ from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId, watts_of
 from esnode.power.report.status import PowerStatus, RowFact
-from esnode.readings._older_power import draw_of_domain
 from esnode.readings._power_states import VACANT_SLOTS
 from esnode.readings.schemas._power_parts import HeadroomParts
 from esnode.readings.schemas.power import DomainStatus
@@ -88,7 +87,7 @@ def describe_headroom(
     `usable_watts` is the part of `unclaimed` for which the domains above have room.
     """
     slots = domain["slots"]
-    headroom_watts = draw_of_domain(domain)["headroom_watts"]
+    headroom_watts = domain["total_draw"]["headroom_watts"]
     if headroom_watts is None or unclaimed is None:
         return None
     remaining_watts = max(0, headroom_watts)

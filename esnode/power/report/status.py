@@ -101,7 +101,7 @@ class PeerPowerReport:
     acknowledged_changes: tuple[str, ...] = ()
     """The IDs of the pending slot and margin changes for which the node has made room."""
     budget_control: BudgetControl | None = None
-    """None if the agent is too old to support a peak."""
+    """None if the node has not reported how it holds a budget under a peak."""
     reading_age_seconds: float = 0.0
     """How old the meter's reading was when the node reported it."""
     domain_meters: tuple[MeterReport, ...] = ()
@@ -116,7 +116,9 @@ class PeerPowerReport:
     feedback_source: FeedbackSource | None = None
     """None unless feedback holds the node's draw, and for a node of another rack."""
     checks: NodeChecks | None = None
-    """None if the agent is too old to report them."""
+    """None if the node has not reported them."""
+    is_unsupported: bool = False
+    """The node is in this rack, and its agent's release is too old to be relied on."""
     needed_floor_watts: float | None = None
     """The node's lowest enforceable cap."""
     highest_watts: float | None = None

@@ -138,4 +138,4 @@ def _unconfirmed(slot: SlotStatus) -> str:
     name = slot["node"] or slot["slot"]
     if slot["state"] != SlotState.ENFORCING:
         return f"{name} ({slot['state']})"
-    return name if slot.get("budget_control") else f"{name} (agent older than 0.3.0)"
+    return name

@@ -25,7 +25,6 @@ from esnode.power.report._domain.enforcement import (
     domain_conditions,
     domain_meter,
     grade_detail,
-    older_agent_alarms,
     with_node_names,
 )
 from esnode.power.report._domain.enforcement import grade as grade
@@ -220,7 +219,6 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
         document["meter"] = to_builtins(domain_meter(status, config))
         if coverage := circuit_coverage_text(config.portions):
             document["coverage"] = coverage
-        document["alarms"] += older_agent_alarms(status, config)
     _add_limits(document, status, config)
     if is_own_rack:
         verdict = verdict_of_domain(document, _rack_work(status, config))

@@ -7,7 +7,8 @@ The *operator log* holds the budgets that are signed now. These terms recur:
 - A *fallback* is the lower budget that applies while a redundant feed is lost.
 - A *floor* is the power that is always reserved for a node, and a *static load* is a fixed charge
   for equipment that cannot be capped.
-- A *fixed* rack has agents that cannot share power across racks, so it counts as a static load.
+- A *fixed* rack counts as a static load, because an earlier release stored it so. It becomes a
+  member as soon as that is possible.
 - A *divided* domain is too large for the agents to share, so its *parts* get budgets that add up to
   at most its own.
 
@@ -49,6 +50,7 @@ from esnode.power.site.divisions import division_excess
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.membership import Membership, plan_membership
 from esnode.power.site.names import name_in_file
+from esnode.readings.releases import is_unsupported
 
 
 class Budget(NamedTuple):
@@ -139,8 +141,6 @@ class SiteState:
     racks: Mapping[PowerDomainId, tuple[str, ...]]
     """Of each domain with a ledger: the racks whose every node has joined."""
     machines: Sequence[InventoryNode]
-    older_racks: frozenset[str]
-    """The racks with an agent that cannot be a member of a domain above them."""
     rack_layouts: Mapping[PowerDomainId, Layout]
     """Of each rack in the file, as it is or would be created."""
     within_cut: Callable[[DomainConfig, Budget], Budget]
@@ -418,17 +418,13 @@ def _rack_changes(
 
     def is_in_place(rack: str) -> bool:
         """Whether the rack already is a static load, or a member, as it should be."""
-        if rack in membership.fixed:
-            return rack in fixed_watts
-        return rack not in fixed_watts and rack in state.racks[change.domain_id]
+        is_member = rack not in fixed_watts and rack in state.racks[change.domain_id]
+        return is_member or rack in membership.fixed
 
     if config is not None and not all(map(is_in_place, change.racks)):
         yield replace(change, action=Action.CHANGE_RACKS, after=budget)
     for rack, watts in membership.fixed.items():
-        rack_config = state.configs.get(rack_domain_id(rack))
-        # A rack that is not yet a static load starts at no more than its present limit.
-        initial_watts = min(watts, rack_config.limit_watts) if rack_config else watts
-        if fixed_watts.get(rack, initial_watts) != watts:
+        if fixed_watts[rack] != watts:
             yield replace(change, action=Action.FIXED_RACK, load=(rack_domain_id(rack), watts))
     if membership.leaving:
         yield replace(change, action=Action.REMOVE_RACKS, racks=membership.leaving)
@@ -439,7 +435,7 @@ def _plan_racks(
 ) -> Membership:
     """Plan which racks of a domain are members, and which are fixed.
 
-    A fixed rack becomes a member once it is upgraded, if that is possible now.
+    A fixed rack becomes a member if that is possible now.
     """
     config = state.configs.get(domain.domain_id)
     racks = {rack: site[rack_domain_id(rack)] for rack in domain.racks}
@@ -465,31 +461,22 @@ def _plan_racks(
             fixed={rack: racks[rack].limit_watts for rack in sorted(fixed)},
         )
 
-    # Of the racks without slots in the domain, those with older agents are fixed, and those that
-    # were fixed before are now upgraded.
-    outside = racks.keys() - slot_names.keys()
-    older = outside & state.older_racks
-    upgraded = outside & (fixed_watts.keys() - older)
-    if domain.domain_id not in state.divided:
-        warnings += (
-            f"{rack} has agents older than 0.4.0, so it keeps a fixed budget and counts as a "
-            "static load above it; apply the file again after the upgrade"
-            for rack in sorted(older)
-        )
-
-    # Try to make the upgraded racks members. If that is not possible now, they stay fixed.
-    membership = planned(older)
+    # Try to make the fixed racks members. If that is not possible now, they stay fixed.
+    fixed = (racks.keys() - slot_names.keys()) & fixed_watts.keys()
+    membership = planned(set())
     needed = membership.interim.lowest_budget_watts
-    racks_with_failed_node = {
-        node.rack for node in state.machines if node.state == MemberState.FAILED
+    unready_racks = {
+        node.rack
+        for node in state.machines
+        if node.state == MemberState.FAILED or (node.is_reporting and is_unsupported(node.version))
     }
-    if upgraded and (needed > budget.watts or upgraded & racks_with_failed_node):
+    if fixed and (needed > budget.watts or fixed & unready_racks):
         warnings += (
-            f"{rack} is upgraded, but shares the power of {domain.name} only once all its nodes "
-            f"are up and that budget is at least {watts_text(needed)} for one apply"
-            for rack in sorted(upgraded)
+            f"{rack} stays fixed: it shares the power of {domain.name} only once all its nodes "
+            f"are up and upgraded, and that budget is at least {watts_text(needed)} for one apply"
+            for rack in sorted(fixed)
         )
-        return planned(older | upgraded)
+        return planned(fixed)
     return membership
 
 

@@ -1,7 +1,7 @@
 """The slots of a domain above racks while its racks change, and afterwards.
 
-A *member* rack appears in the domain with all of its slots. A *fixed* rack, whose agents cannot
-share power across racks, appears as one *static load* of constant size.
+A *member* rack appears in the domain with all of its slots. A *fixed* rack, which only an earlier
+release can have stored, appears as one *static load* of constant size.
 """
 
 from collections.abc import Collection, Mapping
@@ -51,7 +51,7 @@ def plan_membership(
         del final[rack_domain_id(rack)]
     for rack, watts in fixed.items():
         # While the racks change, a fixed rack counts at the higher of its two budgets.
-        slots[rack_domain_id(rack)] = fixed_slot(rack, max(watts, counted.get(rack, 0)))
+        slots[rack_domain_id(rack)] = fixed_slot(rack, max(watts, counted[rack]))
         final[rack_domain_id(rack)] = fixed_slot(rack, watts)
     leaving = sorted({*slot_names, *counted} - {*members, *fixed})
     for rack in leaving:

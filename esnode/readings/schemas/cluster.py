@@ -41,7 +41,7 @@ class PowerTotals(TypedDict):
 
     budget_watts: Quantity
     cap_watts: Quantity
-    total_draw_watts: NotRequired[Quantity]
+    total_draw_watts: Quantity
     """The draw that every view shows: each rack's meter, or else its nodes and static loads."""
     draw_watts: Quantity
     """Of the reporting nodes only."""
@@ -149,7 +149,6 @@ class ClusterSummary(GroupTotals):
     view: MembershipView
     versions: dict[str, int]
     freezes: NotRequired[list[FreezeStatus]]
-    """Agents before 0.4.0 omit it."""
 
 
 class ClusterWarning(TypedDict):

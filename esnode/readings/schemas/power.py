@@ -201,7 +201,7 @@ class DomainStatus(TypedDict):
     epoch: list[int] | None
     closing: Decommissioning | None
     caps_watts: int | None
-    total_draw: NotRequired[DomainDraw]
+    total_draw: DomainDraw
     """The draw that every view shows."""
     draw_watts: int | None
     """Of the reporting nodes only, without static loads and whatever the meter adds."""
@@ -216,7 +216,7 @@ class DomainStatus(TypedDict):
     slots: list[SlotStatus]
     pending_changes: list[PendingChange]
     layout_support: dict[str, bool]
-    reset_token: NotRequired[str | None]
+    reset_token: str | None
     headroom: NotRequired[HeadroomParts | None]
     limit: NotRequired[LimitInForce | None]
     fallback: NotRequired[FallbackStatus | None]
@@ -259,9 +259,9 @@ class NodePowerStatus(TypedDict):
     node_meter: NotRequired[NodeMeterStatus | None]
     feed_meters: NotRequired[dict[str, dict[str, FeedMeter]]]
     """By role and ID."""
-    peak_support: NotRequired[dict[str, bool]]
-    findings: NotRequired[list[NodeFinding]]
-    requires_budget: NotRequired[dict[str, bool]]
+    peak_support: dict[str, bool]
+    findings: list[NodeFinding]
+    requires_budget: dict[str, bool]
     """By node ID, as last reported in this rack: whether `power_budget_racks` names the rack."""
     freeze: NotRequired[FreezeStatus]
     """Present while the node's rack is frozen."""

@@ -16,7 +16,7 @@ from esnode.readings.schemas._rack_power import PowerDocument, RackPowerStatus
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.runtime.clock import monotonic_seconds
-from esnode.sdk._base.errors import InvalidRequest, Unreachable, parsing_response
+from esnode.sdk._base.errors import InvalidRequest, parsing_response
 from esnode.sdk._base.progress import POLL_SECONDS
 from esnode.sdk._base.session import Session
 
@@ -99,8 +99,8 @@ class PowerContext:
     def unsettled_ends(self, domain_id: "PowerDomainId") -> tuple[bytes, ...]:
         """Return the heads of a forked log that a new budget of this domain should override.
 
-        Older agents treat a fork as resolved only if a budget record names the other heads. The
-        heads that an earlier budget of the domain has named are left out.
+        The budget record names them, and so settles the fork for that domain. The heads that an
+        earlier budget of the domain has named are left out.
         """
         from cluster.rack.ledger.commands import BudgetSet, power_command_of
 
@@ -141,17 +141,9 @@ class PowerContext:
 def read_power(endpoint: "AgentEndpoint") -> NodePowerStatus:
     """Fetch the agent's power document."""
     from esnode._fetch import fetch
-    from esnode.client import AgentRefused
     from esnode.readings._routes.power import NODE_POWER
 
-    try:
-        document = fetch(endpoint, NODE_POWER)
-    except AgentRefused as error:
-        if error.status == 404 and not error.code:
-            raise Unreachable(
-                f"the agent at {endpoint.shown} is too old to support rack power: update it"
-            ) from None
-        raise
+    document = fetch(endpoint, NODE_POWER)
     # Read the fields that callers rely on, so that a missing one is reported here.
     with parsing_response(endpoint.shown):
         _ = document["node"], document["rack"], document["state"], document["gate"]["is_open"]
@@ -329,13 +321,14 @@ def member_state(
     from esnode.power.admin.inventory import find_domain, read_domains
 
     known = _state_at_member(session, context, config)
-    if is_rack_domain(config.domain_id) or known.layout_support is None:
+    if is_rack_domain(config.domain_id):
         return known
     # Members hear nothing of a newcomer in a rack that has no member.
     power = read_rack_power(session.endpoint, config.domain_id, "")
     whole = find_domain(read_domains(power), config.domain_id)
-    support = {} if whole is None else whole.layout_support or {}
-    return replace(known, layout_support={**support, **known.layout_support})
+    if whole is None:
+        return known
+    return replace(known, reporting_nodes=known.reporting_nodes | whole.reporting_nodes)
 
 
 def _state_at_member(

@@ -153,7 +153,6 @@ def next_records(
     *,
     by_authority: bool,
     now_unix_seconds: int,
-    merges: bool = True,
 ) -> tuple[SignedRecord, ...]:
     """Sign a statement as the next record, after any that register the key or merge a fork.
 
@@ -173,7 +172,7 @@ def next_records(
         # A revocation spares only what the authority itself has merged.
         is_revocation = isinstance(statement, CertificateRevoked)
         heads = other_heads(verified) if is_revocation else _unmerged_heads(verified, statement)
-        earlier = encode_merges(heads if merges else ())
+        earlier = encode_merges(heads)
         statements += ((entry, credentials.authority_keys) for entry in (*earlier, statement))
     else:
         operator_keys = credentials.operator_keys

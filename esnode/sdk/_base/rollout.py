@@ -23,7 +23,6 @@ from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened_list
 from esnode.power.report._verdict import fallback_problem
 from esnode.power.site.names import name_in_file
-from esnode.readings._features import Feature, lacks
 from esnode.readings._power_states import SLOTS_WITHOUT_NODE, SlotState
 from esnode.readings.schemas._rack_power import PowerDocument
 from esnode.readings.schemas.cluster import ClusterStatus, DomainSummary, MemberStatus, PowerTotals
@@ -37,7 +36,6 @@ class NodeProgress(Enum):
     PENDING = auto()
     UNREACHABLE = auto()
     OBSERVING = auto()
-    TOO_OLD = auto()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +52,7 @@ class Rollout:
     is_shadow: bool = False
     """The goal would be reached if no node were in shadow mode."""
     is_stuck: bool = False
-    """The goal cannot be reached without an upgrade or another command."""
+    """The goal cannot be reached without another command."""
 
     @property
     def is_final(self) -> bool:
@@ -326,8 +324,6 @@ def _freeze(goal: FreezeGoal, status: ClusterStatus) -> Rollout:
     """
 
     def progress(node: MemberStatus) -> NodeProgress:
-        if lacks(Feature.FREEZES, node["version"]):
-            return NodeProgress.TOO_OLD
         if node["state"] not in PRESUMED_UP_STATES:
             return NodeProgress.UNREACHABLE
         flags = node["flags"] or ()
@@ -346,8 +342,7 @@ def _freeze(goal: FreezeGoal, status: ClusterStatus) -> Rollout:
     is_reached = {node["rack"]: node["state"] in PRESUMED_UP_STATES for node in members}
     if result.names(NodeProgress.PENDING) or (goal.is_frozen and not all(is_reached.values())):
         return result
-    is_stuck = goal.is_frozen and bool(result.names(NodeProgress.TOO_OLD))
-    return replace(result, holds=not is_stuck, is_stuck=is_stuck)
+    return replace(result, holds=True)
 
 
 def _site(goal: SiteGoal, status: ClusterStatus) -> Rollout:

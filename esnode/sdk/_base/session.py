@@ -230,19 +230,8 @@ class Session:
 
         now = int(unix_seconds())
         authority = self.keys.authority_keys
-        loss = ""
-        if isinstance(statement, CertificateRevoked):
-            from esnode.sdk._base.revocation import revocation_loss
-
-            if loss := revocation_loss(log, statement.serial, self.status):
-                self.note(f"{loss}. They are void on every node; sign them again")
         records = next_records(
-            log,
-            self.keys,
-            statement,
-            by_authority=by_authority,
-            now_unix_seconds=now,
-            merges=not loss,
+            log, self.keys, statement, by_authority=by_authority, now_unix_seconds=now
         )
         if by_authority and authority and isinstance(statement, CertificateRevoked):
             return (*renewed_cancellations(log, authority, statement.serial, now), *records)

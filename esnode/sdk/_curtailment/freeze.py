@@ -25,13 +25,12 @@ from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened, shortened_list
 from esnode.power.admin.nested_domains import racks_under
 from esnode.power.site.names import name_in_file
-from esnode.readings._features import Feature, who_lacks
 from esnode.readings.schemas.cluster import MemberStatus
 from esnode.sdk._base.context import PowerContext, fetch_context
-from esnode.sdk._base.errors import Incomplete, InvalidRequest, LogChanged, NotAllowed
+from esnode.sdk._base.errors import InvalidRequest, LogChanged, NotAllowed
 from esnode.sdk._base.log import log_heads
 from esnode.sdk._base.plan import Plan, Run
-from esnode.sdk._base.rollout import FreezeGoal, NodeProgress, members_in
+from esnode.sdk._base.rollout import FreezeGoal, members_in
 from esnode.sdk._base.session import Session
 
 _NAMES_MAX = 8
@@ -62,9 +61,6 @@ class FreezePlan(Plan):
             "the record stays in force; see `esnode cluster alerts`",
             on_poll=lambda: self._check_current(run.session),
         )
-        if result.is_stuck:
-            older = result.names(NodeProgress.TOO_OLD)
-            raise Incomplete(f"the other nodes are frozen, but {_too_old(older)}")
         return result.holds
 
     def _check_current(self, session: Session) -> None:
@@ -196,8 +192,6 @@ def _gaps(context: PowerContext, nodes: Sequence[MemberStatus]) -> Iterator[str]
     budgeted = {node["rack"] for node in nodes if node["id"] in covered}
     for rack in sorted({node["rack"] for node in nodes} - budgeted):
         yield f"{rack} has no power budget: its automatic actions stop, but its GPU limits stay"
-    if older := who_lacks(Feature.FREEZES, ((node["name"], node["version"]) for node in nodes)):
-        yield _too_old(older)
     if observing := [node for node in nodes if "observe:power" in (node["flags"] or ())]:
         yield f'no limit is written where power_control = "observe": {_names(observing)}'
     if down := [node for node in nodes if node["state"] == MemberState.FAILED]:
@@ -205,14 +199,6 @@ def _gaps(context: PowerContext, nodes: Sequence[MemberStatus]) -> Iterator[str]
             f"not reachable: {_names(down)}. A node freezes when it returns; until then it keeps "
             "its allocation, which can hold the limits of the others lower"
         )
-
-
-def _too_old(names: Sequence[str]) -> str:
-    return (
-        f"agents older than {Feature.FREEZES.version} cannot follow a freeze: "
-        f"{shortened_list(names, _NAMES_MAX)}. They stay within the "
-        "budget, but keep trading power and acting automatically; upgrade them"
-    )
 
 
 def _names(nodes: Sequence[MemberStatus]) -> str:

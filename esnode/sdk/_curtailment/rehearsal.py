@@ -10,7 +10,6 @@ from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.budgets import find_domain_config
-from esnode.readings._features import Feature, who_lacks
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._base.context import PowerContext, fetch_context, read_domain_power
 from esnode.sdk._base.errors import Rejected, translated
@@ -105,12 +104,6 @@ def plan_rehearsal(
 def _check_ready(session: Session, context: PowerContext, config: DomainConfig) -> None:
     """Refuse a rehearsal whose time would mean nothing."""
     name = domain_argument(config.domain_id)
-    members = (node for node in context.machines if node.node_id in config.holders)
-    if older := who_lacks(Feature.SECOND_FEED, ((node.name, node.version) for node in members)):
-        raise Rejected(
-            f"upgrade {shortened_list(older)} first: an agent older than "
-            f"{Feature.SECOND_FEED.version} does not rehearse a lost feed"
-        )
     for domain in read_domain_power(session, context, config.domain_id)["currencies"]:
         fallback = domain.get("fallback") if domain["currency"] == config.domain_id else None
         if fallback and fallback["is_active"]:

@@ -12,7 +12,7 @@ from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.nesting import rack_of_slot
 from esnode.power.curtailment.plan import RackTarget
-from esnode.readings._features import Feature, lacks
+from esnode.readings.releases import is_unsupported
 from esnode.sdk._base.context import PowerContext
 from esnode.sdk._curtailment.limit_warnings import metered_racks
 
@@ -48,8 +48,8 @@ def are_summaries_enough(
             return False
     if not unread:
         return True
-    # The all-clear covers the floors since the release of this feature.
-    if any(lacks(Feature.BUDGET_MARKERS, version) for version in versions):
+    # An unsupported agent's all-clear may not cover the floors.
+    if any(map(is_unsupported, versions)):
         return False
     # A mean can go below the floors only if every node has a meter.
     below_floors = {target.rack for target in targets if target.watts < target.reachable_watts}

@@ -58,11 +58,11 @@ from esnode.power.capacity.sampling import (
     resample,
 )
 from esnode.power.report._held_demand import demand_steps, present_work_count
-from esnode.readings._features import Feature, lacks
 from esnode.readings._feedback import RACK_METER
 from esnode.readings._routes.node import DEMAND, HISTORY
 from esnode.readings._routes.power import NODE_POWER
 from esnode.readings._routes.route import Query, Route
+from esnode.readings.releases import is_unsupported
 from esnode.readings.schemas._floors import FloorParts
 from esnode.readings.schemas._history import HistoryDocument, HistorySeries
 from esnode.readings.schemas.power import DeviceStatus, NodePowerStatus
@@ -519,7 +519,7 @@ def _meter_line(node: _Node) -> MeterLine | None:
         return MeterLine(present_watts - slope * gpu_watts, slope)
 
     # In a few minutes, a late meter and the GPUs describe different loads. Only the agent knows
-    # that delay. An older one publishes no fit, but corrects its present draw with it.
+    # that delay. Until it has a fit, its present draw is the best figure.
     if node.work or is_too_short_to_fit(pairs := node.metered_pairs):
         if meter and "slope" in meter:
             return MeterLine(meter["base_watts"], meter["slope"])
@@ -585,7 +585,7 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
         meter=_meter_line(node),
         speed_curve=tuple((power, speed) for power, speed in cap.get("speed_curve", ())),
         unthrottled_watts=node.highest_watts if without_modules else inf,
-        may_burst=not lacks(Feature.POOLING, node.machine.version),
+        may_burst=not is_unsupported(node.machine.version),
     )
 
 

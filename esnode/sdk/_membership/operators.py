@@ -24,11 +24,10 @@ from esnode.client import AgentUnreachable
 from esnode.inputs._ranges import expand_names
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
-from esnode.sdk._base.errors import InvalidRequest, Rejected, Unreachable
+from esnode.sdk._base.errors import InvalidRequest, Unreachable
 from esnode.sdk._base.keys import require_authority
 from esnode.sdk._base.log import VerifiedLog, limit_records, log_heads
 from esnode.sdk._base.plan import RecordPlan, Run
-from esnode.sdk._base.revocation import revocation_loss
 from esnode.sdk._base.session import Session
 
 
@@ -153,11 +152,6 @@ def plan_operator_removal(
             "yet, run `esnode cluster revoke --certificate SERIAL`"
         )
     (operator,) = matches
-    if loss := revocation_loss(log, operator.serial, session.status):
-        raise Rejected(
-            f"{loss}. Upgrade or start those agents first. If the key has leaked, run `esnode "
-            f"cluster revoke --certificate {operator.serial:x}` and sign the commands again"
-        )
     return OperatorRemovalPlan(
         steps=(f"revoke operator {operator.name}",),
         warnings=tuple(

@@ -38,6 +38,7 @@ from esnode.power._wiring.table import StatedWiring, check_wiring
 from esnode.power._wiring.wanted import Planned, PlannedSite
 from esnode.power.admin.breakers import Breaker
 from esnode.power.admin.cuts import budgets_before_cuts
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._base.context import PowerContext, fetch_context
 from esnode.sdk._base.errors import InvalidRequest, translated
@@ -302,6 +303,7 @@ def plan_breaker(
     changes_feeds &= any(one and one.restores_rating for one in (fallback, step and step.before))
     if wiring == Wiring() or (wiring == signed and not (has_new_loads or changes_feeds)):
         return BreakerPlan(steps=(), warnings=tuple(warnings))
+    require_supported_agents(context.machines)
     racks = {rack_of_slot(slot.name) for slot in layout.slots} - {""}
     planned = Planned(
         wiring=wiring,

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
 from cluster.rack.declarations import Declaration
@@ -20,6 +20,7 @@ from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.power._wiring.domains import circuit_configs
+from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.admin import budgets
 from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.cuts import cut_advice, within_cut
@@ -30,6 +31,7 @@ from esnode.power.admin.inventory import InventoryNode, find_domain, read_domain
 from esnode.power.admin.peaks import check_peak, check_peak_range
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.admin.removal import plan_removal
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import Budget, budget_of, occupied_layout
 from esnode.power.site.divisions import check_divisions
 from esnode.readings.schemas._rack_power import PowerDocument
@@ -58,7 +60,6 @@ from esnode.sdk._power.release import check_release, confirm_release, nodes_to_c
 
 if TYPE_CHECKING:
     from esnode.power.capacity._domain_part import Setting
-    from esnode.readings.schemas.power import NodePowerStatus
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -150,10 +151,9 @@ def plan_budget(
     name = domain_argument(rack)
     if peak_watts is not None:
         check_peak_range(name, watts, peak_watts)
-        context = poll_context(session, context, partial(_has_peak_reports, name))
-    power = context.power if peak_watts is None else _rack_report(session, context, name)
     if name in context.racks and rack_domain_id(name) not in context.all_domain_configs:
-        return _plan_first_budget(session, context, name, watts, peak_watts, power, min_nodes)
+        return _plan_first_budget(session, context, name, watts, peak_watts, min_nodes)
+    power = context.power if peak_watts is None else _rack_report(session, context, name)
     config = budgets.find_domain_config(rack, context.all_domain_configs, context.racks)
     cuts: list[str] = []
     effect = next_budget(
@@ -260,10 +260,13 @@ def next_budget(
     is_settled = config.version.is_unanimous and not unsettled_ends
     if is_same and (on_cut is not None or (if_changed and is_settled)):
         return None
+    is_raise = watts > config.budget_watts or (peak_watts or watts) > config.limit_watts
+    if is_raise or config.is_removed:
+        require_supported_agents(context.machines)
     _check_divisions(context, config, watts, peak_watts)
-    if watts > config.budget_watts or (peak_watts or watts) > config.limit_watts:
+    if is_raise:
         check_division_holds(session, context, config)
-    peak_notes = _peak_notes(context, config.domain_id, watts, peak_watts, power)
+    peak_notes = _peak_notes(context, config.domain_id, watts, peak_watts)
     with explaining_floors(session, context, config):
         effect = budgets.plan_budget(
             config,
@@ -313,46 +316,17 @@ def _check_divisions(
 
 
 def _peak_notes(
-    context: PowerContext,
-    domain_id: PowerDomainId,
-    watts: int,
-    peak_watts: int | None,
-    power: PowerDocument,
+    context: PowerContext, domain_id: PowerDomainId, watts: int, peak_watts: int | None
 ) -> tuple[str, ...]:
     if peak_watts is None:
         return ()
     config = context.all_domain_configs.get(domain_id)
-    support = cast("NodePowerStatus", power).get("peak_support", {})
-    if not is_rack_domain(domain_id):
-        domains = (domain for domain in power["currencies"] if domain["currency"] == domain_id)
-        support = next((domain.get("nesting_support", {}) for domain in domains), {})
-        if config is not None and config.is_removed:
-            # No node reports a removed domain. Each was new enough when it became a member.
-            support = {node_id.hex(): True for node_id in config.holders} | support
-    return check_peak(
-        domain_argument(domain_id),
-        watts,
-        peak_watts,
-        config=config,
-        machines=context.machines,
-        support=support,
-    )
-
-
-def _has_peak_reports(rack: str, context: PowerContext) -> bool:
-    """Whether every running node of the agent's own rack has reported if it supports a peak.
-
-    True for any other rack, whose reports this agent does not receive.
-    """
-    return context.power["rack"] != rack or all(
-        node.node_id.hex() in context.power.get("peak_support", {})
-        for node in context.machines
-        if node.rack == rack and node.is_reporting
-    )
+    name = domain_argument(domain_id)
+    return check_peak(name, watts, peak_watts, config=config, machines=context.machines)
 
 
 def _rack_report(session: Session, context: PowerContext, rack: str) -> PowerDocument:
-    """Return the power document of a node of the rack: only those know its agents' features."""
+    """Return the power document of a node of the rack, which has its nodes' present caps."""
     if rack == context.power["rack"]:
         return context.power
     if ":" in rack:
@@ -367,7 +341,6 @@ def _plan_first_budget(
     rack: str,
     watts: int,
     peak_watts: int | None,
-    power: PowerDocument,
     min_nodes: int,
 ) -> FirstBudgetPlan:
     """Plan the first budget of a rack from the figures that its nodes report."""
@@ -375,7 +348,7 @@ def _plan_first_budget(
     def reporting(snapshot: PowerContext) -> list[InventoryNode]:
         return [node for node in snapshot.machines if node.rack == rack and node.is_reporting]
 
-    peak_notes = _peak_notes(context, rack_domain_id(rack), watts, peak_watts, power)
+    peak_notes = _peak_notes(context, rack_domain_id(rack), watts, peak_watts)
     if (count := len(reporting(context))) < min_nodes:
         raise Rejected(
             f"only {count} of {min_nodes} nodes of rack {rack} are reporting; retry when "
@@ -406,6 +379,8 @@ def plan_custom_budget(
     notes: Sequence[str] = (),
 ) -> FirstBudgetPlan:
     """Plan a first budget with the given slots, floors and shares."""
+    if not is_circuit_domain(PowerDomainId(spec.domain_id)):  # a recovery can recreate a circuit
+        require_supported_agents(context.machines)
     effect = plan_genesis(spec, context.machines, context.all_domain_configs)
     effect = replace(effect, notes=(*effect.notes, *notes))
     domain_id = effect.genesis.domain_id
@@ -433,6 +408,7 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     )
     if config.is_removed:
         return plan(steps=(), command=None)
+    require_supported_agents(context.machines)
     _check_divisions(context, config, WATTS_MAX, None)
     is_rack = is_rack_domain(config.domain_id)
     planned = Planned(
@@ -449,11 +425,9 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         if node.node_id in holders
         if (document := read_any_node_power(session.endpoint, [node])) and "devices" in document
     }
-    power = _rack_report(session, context, domain_argument(rack))
     command, notes = plan_removal(
         config,
         machines=context.machines,
-        support=cast("NodePowerStatus", power).get("peak_support", {}),
         settles=context.unsettled_ends(config.domain_id),
         documents=documents,
     )

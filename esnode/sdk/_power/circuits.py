@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from cluster.base._members import CURRENT_MEMBER_STATES
 from cluster.base.ids import NodeId
 from cluster.identity._log_history import subject_of
 from cluster.identity.operator_records import OpaqueCommand
@@ -21,7 +20,6 @@ from cluster.rack.ledger.commands import BudgetSet, ChangePrepared, JoinCommand,
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX, PowerDomainId
-from esnode.inputs.errors import shortened_list
 from esnode.power._wiring.advice import check_fits
 from esnode.power._wiring.ids import busway_tag_in, is_circuit_domain, rack_tag, rack_tag_in
 from esnode.power._wiring.intent import changing_racks
@@ -44,7 +42,6 @@ from esnode.power.admin.genesis_file import RackSpec, SlotSpec
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.nested_domains import racks_under
 from esnode.power.site.changes import occupied_layout
-from esnode.readings._features import Feature, lacks, who_lacks
 from esnode.sdk._base.context import (
     PowerContext,
     fetch_context,
@@ -145,16 +142,11 @@ def plan_owner(session: Session, context: PowerContext, site: PlannedSite, owner
     if is_rack_domain(domain_id := domain_id_of(owner)):
         wiring = site.rack_of(owner).wiring
         plans = [plan_circuit(owner, wanted, present) for wanted in site.rack_domains(owner)]
-        if older := _too_old(context, plans):
-            raise PowerCommandError(
-                f"upgrade {shortened_list(older)} first: an agent older than "
-                f"{Feature.PORTIONS.version} cannot count a part of its draw on a phase or bank"
-            )
     else:
         wiring = site.domains[domain_id].wiring
         plans = [plan_circuit(owner, wanted, present) for wanted in site.line_domains(domain_id)]
         # A released file that names a busway's breaker must still apply.
-        if problem := _why_lines_are_unbounded(context, plans):
+        if problem := _why_lines_are_unbounded(plans):
             record = [] if wiring == signed else [record_step(owner, wiring)]
             return OwnerPlan([], record, [f"its lines are not protected: {problem}"])
     log = context.log.log
@@ -164,16 +156,7 @@ def plan_owner(session: Session, context: PowerContext, site: PlannedSite, owner
     return OwnerPlan(plans, steps, warnings)
 
 
-def _too_old(context: PowerContext, plans: Iterable[CircuitPlan]) -> list[str]:
-    """Return the nodes whose agents would ignore their portions."""
-    node_ids = {node_id for plan in plans for node_id in plan.layout.portions.by_node}
-    nodes = (node for node in context.machines if node.node_id in node_ids)
-    return who_lacks(Feature.PORTIONS, ((node.name, node.version) for node in nodes))
-
-
-def _why_lines_are_unbounded(context: PowerContext, plans: Sequence[CircuitPlan]) -> str | None:
-    if older := _too_old(context, plans):
-        return f"upgrade {shortened_list(older)} to {Feature.PORTIONS.version}, and apply the file"
+def _why_lines_are_unbounded(plans: Sequence[CircuitPlan]) -> str | None:
     for plan in plans:
         if not fits_genesis(plan.domain_id, [slot.name for slot in plan.layout.slots]):
             return (
@@ -288,24 +271,6 @@ def _members_in(config: DomainConfig, slots: Iterable[Slot]) -> list[NodeId]:
     names = {slot.name for slot in slots}
     occupants = {slot.node_id for slot in config.slots if slot.name in names}
     return [node_id for node_id in config.holders if node_id in occupants]
-
-
-def older_agent_warnings(machines: Sequence[InventoryNode], rack: str) -> list[str]:
-    """Warn of agents that obey their circuits only in part, and refuse those that cannot."""
-    members = [
-        node for node in machines if node.rack == rack and node.state in CURRENT_MEMBER_STATES
-    ]
-    if too_old := [node.name for node in members if lacks(Feature.NESTED_DOMAINS, node.version)]:
-        raise PowerCommandError(
-            f"upgrade {shortened_list(too_old)} first: an agent older than 0.4.0 cannot hold the "
-            "budget of a phase or bank"
-        )
-    if older := [node.name for node in members if lacks(Feature.WIRING, node.version)]:
-        return [
-            f"upgrade {shortened_list(older)}: an agent older than {Feature.WIRING.version} obeys "
-            "the phases and banks that it has joined, but is not parked until it has joined them"
-        ]
-    return []
 
 
 def apply_steps(run: Run, steps: Sequence[WiringStep]) -> None:

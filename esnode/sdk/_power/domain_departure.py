@@ -24,6 +24,7 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.layout_changes import check_no_pending_change
 from esnode.power.admin.memberships import plan_release
 from esnode.power.admin.nested_domains import racks_under, slots_by_rack
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import budget_of
 from esnode.sdk._base.context import PowerContext, fetch_context, member_state
 from esnode.sdk._base.errors import LogChanged, Rejected, TimedOut
@@ -35,7 +36,6 @@ from esnode.sdk._power.bounds import (
     Planned,
     compare_bounds,
 )
-from esnode.sdk._power.domains import older_racks
 from esnode.sdk._power.slots import apply_change, check_ledgers_run
 
 
@@ -97,6 +97,7 @@ def plan_departure(
 ) -> DeparturePlan:
     """Plan the removal of racks. Every node that stays must acknowledge it."""
     context = fetch_context(session)
+    require_supported_agents(context.machines)
     config = context.domain_configs[domain_id]
     slots = slots_by_rack(config, context.machines)
     names = {name for rack in racks for name in (rack_domain_id(rack), *slots.get(rack, ()))}
@@ -105,11 +106,6 @@ def plan_departure(
     )
     lifts = (Kind.FREEZE,) if has_left(context, config, racks) else tuple(Kind)
     compare_bounds(session, context, _departure(domain_id, lifts))
-    if older := sorted(older_racks(context).intersection(racks, slots)):
-        raise Rejected(
-            f"upgrade {shortened_list(older)} first: an older agent stays parked after its rack "
-            f"has left {domain_id}"
-        )
     line = f"take {shortened_list(racks)} out of {domain_id}"
     return plan_slot_release(session, context, change, line, subject="a rack")
 

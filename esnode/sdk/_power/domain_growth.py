@@ -1,8 +1,7 @@
 """Adds racks to a row, feed or site: first their slots, then each of their nodes.
 
-A rack joins a domain in one of two ways. Normally each of its slots is copied into the domain, and
-its nodes become members. A *fixed* rack, such as one with older agents, instead counts as one
-static load of the size of its own budget.
+Each of a rack's slots is copied into the domain, and its nodes become members. A *fixed* rack,
+which an earlier release has stored as one static load, then loses that load.
 """
 
 from collections.abc import Sequence
@@ -18,7 +17,8 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
-from esnode.power.admin.nested_domains import fixed_slot, nested_slots, racks_in
+from esnode.power.admin.nested_domains import nested_slots, racks_in
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._base.context import PowerContext, fetch_context, poll_context
 from esnode.sdk._base.errors import Rejected
@@ -110,8 +110,8 @@ class DomainGrowthPlan(PlanWithFallback):
 
     def _lists_all(self, session: Session, context: PowerContext) -> bool:
         """Whether the view from which a change is planned has the new members. It can lag."""
-        support = fetch_domain(session, context, self.domain_id).layout_support or {}
-        return all(machine.node_id in support for machine in self.machines)
+        reporting = fetch_domain(session, context, self.domain_id).reporting_nodes
+        return all(machine.node_id in reporting for machine in self.machines)
 
     def _join(self, run: Run, machine: InventoryNode, slot: str, *, is_last: bool) -> None:
         session = run.session
@@ -130,10 +130,7 @@ class DomainGrowthPlan(PlanWithFallback):
 
 
 def plan_growth(
-    session: Session,
-    budget: BudgetChangePlan,
-    racks: Sequence[DomainConfig],
-    fixed: Sequence[DomainConfig],
+    session: Session, budget: BudgetChangePlan, racks: Sequence[DomainConfig]
 ) -> DomainGrowthPlan | BudgetChangePlan:
     """Extend the change of a domain's budget by the racks and nodes that it lacks, if any."""
     context = budget.context
@@ -141,15 +138,11 @@ def plan_growth(
     present = racks_in(config, context.machines)
     machines = context.machines
 
-    # A fixed rack is one static load. A rack that stops being fixed loses that load.
-    slots = [
-        fixed_slot(domain_argument(rack.domain_id), rack.limit_watts)
-        for rack in fixed
-        if config.layout.slot(rack.domain_id) is None
-    ]
+    # A fixed rack that becomes a member loses its static load.
     unfixed = tuple(rack.domain_id for rack in racks if config.layout.slot(rack.domain_id))
 
     # A new rack adds its slots, and every rack adds those of its nodes that the domain lacks.
+    slots = []
     joins = []
     for rack in racks:
         is_new = domain_argument(rack.domain_id) not in present
@@ -180,6 +173,7 @@ def plan_growth(
                 joins.append((machine, slot.name))
     if not (slots or joins or unfixed):
         return budget
+    require_supported_agents(machines)
     if config.is_removed:
         raise Rejected(f"{config.domain_id} has no budget; set one without --racks first")
     if joins:

@@ -1,13 +1,11 @@
 """Creates a row, feed or site from its racks.
 
 Such a domain has a copy of every slot of its racks, and their nodes trade power within both
-budgets. An agent older than 0.4.0 would ignore the domain, so its rack is *fixed*: it counts as one
-static load of the size of its own budget.
+budgets.
 """
 
 from collections.abc import Collection, Sequence
 
-from cluster.base._members import CURRENT_MEMBER_STATES
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs._ranges import expand_names
@@ -15,16 +13,13 @@ from esnode.inputs.errors import shortened_list
 from esnode.inputs.names import fold_name
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.admin.nested_domains import (
-    check_any_member,
     check_domain_name,
     nested_spec,
-    racks_in,
     racks_under,
 )
 from esnode.power.admin.peaks import check_peak, check_peak_margin
 from esnode.power.admin.quantities import watts_text
-from esnode.readings._features import Feature, lacks, who_lacks
-from esnode.sdk._base.context import PowerContext, fetch_context
+from esnode.sdk._base.context import fetch_context
 from esnode.sdk._base.errors import InvalidRequest, Rejected
 from esnode.sdk._base.session import Session
 from esnode.sdk._power.budgets import (
@@ -46,13 +41,13 @@ def plan_domain(
     peak_watts: int | None,
     if_changed: bool,
     keep_cut: bool,
-    fixed: Collection[str] | None = None,
+    fixed: Collection[str] = (),
     may_leave: bool = False,
 ) -> FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan:
     """Plan a domain over these racks, or the racks and the budget that it lacks.
 
-    The `fixed` racks count as static loads; by default, those with older agents. With `may_leave`,
-    the domain may have other racks too, which a later step removes.
+    The `fixed` racks are static loads of the existing domain, and stay so. With `may_leave`, the
+    domain may have other racks too, which a later step removes.
     """
     check_domain_name(domain)
     texts = (fold_name(name) for name in expand_names(racks))
@@ -64,12 +59,6 @@ def plan_domain(
     context = fetch_context(session)
     configs = [find_domain_config(name, context.domain_configs, context.racks) for name in names]
     existing = context.all_domain_configs.get(PowerDomainId(domain))
-    members = racks_in(existing, context.machines) if existing else frozenset()
-    _check_local_agent(context)
-    if fixed is None:
-        fixed = older_racks(context).intersection(names) - members
-    check_any_member(names, fixed)
-    fixed_configs = [config for config in configs if domain_argument(config.domain_id) in fixed]
     member_configs = [
         config for config in configs if domain_argument(config.domain_id) not in fixed
     ]
@@ -94,36 +83,15 @@ def plan_domain(
             min_nodes=0,
         )
         assert isinstance(budget, BudgetChangePlan)
-        return plan_growth(session, budget, member_configs, fixed_configs)
+        return plan_growth(session, budget, member_configs)
 
     # The domain is new.
-    spec = nested_spec(domain, watts, member_configs, fixed_configs)
-    notes = [
-        f"{domain_argument(config.domain_id)} has agents older than 0.4.0, so it counts as a "
-        f"static load of {watts_text(config.limit_watts)}"
-        for config in fixed_configs
-    ]
+    spec = nested_spec(domain, watts, member_configs)
+    notes = list[str]()
     if peak_watts is not None:
         check_peak_margin(names[0], spec.margin_ppm)
-        notes += check_peak(domain, watts, peak_watts, config=None, machines=(), support={})
+        notes += check_peak(domain, watts, peak_watts, config=None, machines=())
     if watts >= (total := sum(config.limit_watts for config in configs)):
         notes.append(f"the racks allow only {watts_text(total)} together, so {domain} never binds")
     with explaining_floors(session, context):
         return plan_custom_budget(context, spec, peak_watts, notes=notes)
-
-
-def older_racks(context: PowerContext) -> frozenset[str]:
-    """Return the racks with an agent that would ignore a domain above its rack."""
-    members = (node for node in context.machines if node.state in CURRENT_MEMBER_STATES)
-    return frozenset(
-        who_lacks(Feature.NESTED_DOMAINS, ((node.rack, node.version) for node in members))
-    )
-
-
-def _check_local_agent(context: PowerContext) -> None:
-    for node in context.machines:
-        if node.is_queried and lacks(Feature.NESTED_DOMAINS, node.version):
-            raise Rejected(
-                f"upgrade {node.name} first, or run this command on an upgraded node: an older "
-                "esnode agent does not report the domains above racks"
-            )

@@ -16,7 +16,7 @@ from cluster.rack.ledger._fallback import Fallback, encode_fallback
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import rack_of_slot
 from cluster.rack.units import PowerDomainId
-from esnode.inputs.errors import BadValue, shortened_list
+from esnode.inputs.errors import BadValue
 from esnode.power._wiring.busway import busway_rating
 from esnode.power._wiring.electrical import rack_rating
 from esnode.power._wiring.model import Wiring
@@ -24,9 +24,8 @@ from esnode.power._wiring.ratings import check_raised
 from esnode.power._wiring.record import wiring_of
 from esnode.power._wiring.second_feed import check_redundancy, read_rated_fallback
 from esnode.power.admin._fallback import absence_note, check_meters, fallback_notes, maxima_of
-from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import occupied_layout
-from esnode.readings._features import Feature, lacks, who_lacks
 from esnode.readings.schemas._fallback import FeedMeter
 from esnode.sdk._base.context import PowerContext, read_any_node_power
 from esnode.sdk._base.errors import InvalidRequest
@@ -139,6 +138,8 @@ def with_fallback(
     if keep_cut and after and (unraised := not_raised(after, before)) != after:
         session.note(f"the fallback of {domain_id} is not raised automatically above {unraised}")
         after = unraised
+    if is_raised(before, after):
+        require_supported_agents(context.machines)
     if after is None:
         notes = [f"nothing then lowers {domain_id} from {limit_watts:,} W when a feed is lost"]
     elif after == before:  # reads no other node, so that it cannot delay a cut
@@ -169,6 +170,13 @@ def not_raised(wanted: Fallback, present: Fallback | None) -> Fallback:
     return wanted.at_most(present.caps_watts)._replace(watts=min(wanted.watts, present.watts))
 
 
+def is_raised(before: Fallback | None, after: Fallback | None) -> bool:
+    """Whether a change raises or removes a fallback."""
+    if after is None:
+        return before is not None
+    return not_raised(after, before) != after
+
+
 def _racks(context: PowerContext, domain_id: PowerDomainId, layout: Layout) -> set[str]:
     if is_rack_domain(domain_id):
         return {domain_argument(domain_id)}
@@ -189,24 +197,12 @@ def check_feeds(
     limit_watts: int,
 ) -> list[str]:
     """Return the warnings for a new fallback, or raise `PowerCommandError`."""
-    older = [node for node in context.machines if lacks(Feature.FALLBACKS, node.version)]
-    if queried := [node.name for node in older if node.is_queried]:
-        raise PowerCommandError(
-            f"{queried[0]} is too old for a fallback; run this command on an upgraded node"
-        )
-    members = (node for node in context.machines if node.rack in racks)
-    too_old = who_lacks(Feature.SECOND_FEED, ((node.name, node.version) for node in members))
-    if too_old and fallback.restores_rating:
-        raise PowerCommandError(
-            f"upgrade {shortened_list(too_old)} first: an agent older than "
-            f"{Feature.SECOND_FEED.version} cannot exceed its breaker's rating on several feeds"
-        )
     role = "rack" if is_rack_domain(domain_id) else "domain"
 
-    # Ask one upgraded node of each rack for its feed meters, and add up each meter's readers.
+    # Ask one node of each rack for its feed meters, and add up each meter's readers.
     meters = dict[str, FeedMeter]()
     for rack in sorted(racks):
-        nodes = (node for node in context.machines if node.rack == rack and node not in older)
+        nodes = (node for node in context.machines if node.rack == rack)
         power = read_any_node_power(session.endpoint, nodes)
         rack_meters = power.get("feed_meters", {}).get(role, {}) if power else {}
         for name, meter in rack_meters.items():
@@ -214,10 +210,4 @@ def check_feeds(
                 meter["reader_count"] += meters[name]["reader_count"]
             meters[name] = meter
     check_meters(fallback, meters, role)
-    notes = list(fallback_notes(fallback, limit_watts, meters))
-    if names := [node.name for node in older if node.rack in racks and node.is_reporting]:
-        notes.append(
-            f"upgrade {shortened_list(names)}: an older agent ignores the fallback, so its peers "
-            "cut deeper. It counts as an absent node"
-        )
-    return notes
+    return list(fallback_notes(fallback, limit_watts, meters))

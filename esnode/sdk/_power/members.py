@@ -21,6 +21,7 @@ from esnode.power.admin.layout_changes import floor_for, slot_name
 from esnode.power.admin.memberships import RetirePlan, SlotAssignment
 from esnode.power.admin.nested_domains import domains_above, slot_name_above
 from esnode.power.admin.node_lookup import find_machine
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.sdk._base.context import (
     PowerContext,
     fetch_context,
@@ -58,7 +59,7 @@ class JoinPlan(Plan):
     last join.
     """
     can_lock: bool = False
-    """False if an agent is too old to acknowledge a claim."""
+    """False if no node reports, so that none could acknowledge a claim."""
     _is_signed: bool = False
     """An earlier command has signed the join, so only its claim is left to end."""
 
@@ -125,6 +126,7 @@ def plan_join(
 ) -> JoinPlan:
     """Plan a node's entry into one domain or, by default, its rack and every domain above."""
     context = fetch_context(session)
+    require_supported_agents(context.machines)
     machine = find_machine(context.machines, node)
     above: list[DomainConfig] = []
     if not domain:
@@ -234,13 +236,6 @@ def plan_one_join(
             f"{machine.name} can exceed the {existing.floor_watts:,} W floor of its slot "
             f"even at its lowest cap; pass --floor {math.ceil(machine.lowest_watts or 0)}"
         )
-    support = context.power.get("peak_support", {})
-    if config.peak_watts is not None and support.get(machine.node_id.hex()) is False:
-        notes.append(
-            f"{machine.name} runs an older esnode agent that ignores the peak and every budget "
-            "set with one; the other nodes will lower their caps to compensate. Upgrade it first"
-        )
-    layout_support = _domain_state(session, context, config).layout_support
     return JoinPlan(
         steps=(
             *(layout.steps if layout else ()),
@@ -252,7 +247,7 @@ def plan_one_join(
         machine=machine,
         command=command,
         layout=layout,
-        can_lock=bool(layout_support and all(layout_support.values())),
+        can_lock=bool(_domain_state(session, context, config).reporting_nodes),
         notes=tuple(notes),
     )
 
@@ -319,10 +314,10 @@ def _domain_state(session: Session, context: PowerContext, config: DomainConfig)
 def has_reported(session: Session, context: PowerContext, config: DomainConfig, node: str) -> bool:
     """Whether the agent has the node's first report, or waiting for it would be pointless."""
     machine = find_machine(context.machines, node)
-    support = _domain_state(session, context, config).layout_support
-    if support is None or not machine.is_reporting:
+    reporting = _domain_state(session, context, config).reporting_nodes
+    if not machine.is_reporting:
         return True
-    return machine.node_id in support and machine.lowest_watts is not None
+    return machine.node_id in reporting and machine.lowest_watts is not None
 
 
 def _join_command(

@@ -27,6 +27,7 @@ from esnode.power.admin.declared import DeclaredRack
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import Budget, _new_floors, budget_of, occupied_layout
 from esnode.power.site.file import Site, SiteDomain
 from esnode.sdk._base.context import PowerContext, fetch_context, read_first_power, read_node_power
@@ -202,6 +203,7 @@ class Reconciler:
             )
         config = context.all_domain_configs.get(rack.domain_id)
         if config is None:
+            require_supported_agents(context.machines)
             genesis = self._first_budget(context, rack)
             layout = Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
             self._sign_fallback(context, rack, layout)
@@ -239,6 +241,7 @@ class Reconciler:
             rack, config, domain=state, waiting_for=waiting_for, machines=context.machines
         )
         if isinstance(command, ChangePrepared):
+            require_supported_agents(context.machines)
             planned = Planned(domain_id=rack.domain_id, layout=config.layout.applying(command))
             compare_bounds(self._session, context, planned)
         return command

@@ -15,7 +15,6 @@ from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
-from esnode.readings._features import Feature, lacks
 from esnode.readings._power_states import NodePowerState
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.sdk._base.context import PowerContext, read_any_node_power
@@ -44,16 +43,12 @@ def check_release(
         document = (documents or {}).get(node.node_id) or read_any_node_power(
             session.endpoint, [node]
         )
-        reported = document.get("requires_budget", {}) if document else {}
+        reported = document["requires_budget"] if document else {}
         required |= reported  # the peers know the last setting of a node that is down
         if node.node_id.hex() in reported:
             self_reported[node.node_id.hex()] = reported[node.node_id.hex()]
     required |= self_reported
     unknown = [node for node in nodes if node.node_id.hex() not in required]
-    # A cluster that has not begun to upgrade keeps the command, with the warning that it had.
-    is_upgrading = "requires_budget" in context.power or bool(required)
-    running = [node for node in unknown if node.is_reporting and is_upgrading]
-    older = [node for node in running if lacks(Feature.BUDGET_MARKERS, node.version)]
     refusals = []
     if held := [node for node in nodes if required.get(node.node_id.hex())]:
         refusals.append(
@@ -61,12 +56,7 @@ def check_release(
             "setting there (`esnode config set power_budget_racks=`, or the budgets of Ansible or "
             "Helm), restart the agents, and run this again"
         )
-    if older:
-        refusals.append(
-            f"upgrade {_names(older)} first: an agent before 0.7.0 does not report "
-            f"power_budget_racks, which would keep it {_HELD}"
-        )
-    if silent := [node for node in running if node not in older]:
+    if silent := [node for node in unknown if node.is_reporting]:
         refusals.append(f"cannot read power_budget_racks of {_names(silent)} yet; run this again")
     if refusals:
         raise PowerCommandError(*refusals)
@@ -83,12 +73,11 @@ def nodes_to_confirm(
     removed: Collection[PowerDomainId],
     documents: Mapping[NodeId, NodePowerStatus],
 ) -> tuple[InventoryNode, ...]:
-    """Return the nodes that a removal releases, and that have just answered as current agents."""
+    """Return the nodes that a removal releases, and that have just answered."""
     return tuple(
         node
         for node in context.machines
-        if "requires_budget" in documents.get(node.node_id, {})
-        and _loses_last_budget(context, node, removed)
+        if node.node_id in documents and _loses_last_budget(context, node, removed)
     )
 
 

@@ -43,7 +43,6 @@ class _Report(NamedTuple):
     """The node's own power state."""
     quarantined: list[str]
     """The domains in which the node's ledger is quarantined."""
-    can_reset: bool
     reset_token: str | None = None
     epoch: list[int] | None = None
 
@@ -167,23 +166,19 @@ def _report_of(
             return _Report(
                 power["state"],
                 quarantined,
-                can_reset="reset_token" in domain,
-                reset_token=domain.get("reset_token"),
+                reset_token=domain["reset_token"],
                 epoch=domain["epoch"],
             )
     # A node that takes a dead member's slot does not show a row before it has a ledger.
-    is_current = any("reset_token" in domain for domain in domains)
-    if is_current and node.node_id not in record.members:
-        return _Report(power["state"], quarantined, can_reset=True)
+    if domains and node.node_id not in record.members:
+        return _Report(power["state"], quarantined)
     return None
 
 
 def _obstacle(node: InventoryNode, report: _Report | None) -> str:
     """Return why a node cannot take part in a reset; empty if it can."""
     if report is None:
-        return f"{node.name} does not answer, or is older than 0.4.0; start or upgrade its agent"
-    if not report.can_reset:
-        return f"upgrade {node.name} first: an agent older than 0.4.0 cannot reset its ledger"
+        return f"{node.name} does not answer; start its agent"
     if report.state in (
         NodePowerState.OBSERVING,
         NodePowerState.STATIC,

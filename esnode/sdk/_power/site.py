@@ -35,6 +35,7 @@ from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import _fallback_ceiling, within_cut
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.nested_domains import domains_above, racks_in
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import (
     Action,
     Budget,
@@ -67,8 +68,8 @@ from esnode.sdk._power.bounds import (
 )
 from esnode.sdk._power.circuits import apply_step
 from esnode.sdk._power.domain_departure import has_left, plan_departure
-from esnode.sdk._power.domains import older_racks, plan_domain
-from esnode.sdk._power.fallback import check_feeds
+from esnode.sdk._power.domains import plan_domain
+from esnode.sdk._power.fallback import check_feeds, is_raised
 from esnode.sdk._power.members import plan_join
 from esnode.sdk._power.release import check_release
 from esnode.sdk._power.site_wiring import plan_site_wiring, within_signed_ratings
@@ -348,7 +349,6 @@ def plan_site(
             key: _whole_racks(context, config) for key, config in context.all_domain_configs.items()
         },
         machines=context.machines,
-        older_racks=older_racks(context),
         rack_layouts=_rack_layouts(session, context, site),
         within_cut=lambda config, budget: budget if undo_cuts else within_cuts(config, budget),
         is_cut=lambda config: within_cuts(config, _NO_BUDGET) != _NO_BUDGET,
@@ -366,6 +366,8 @@ def plan_site(
     changes = [change for change in changes if has_racks or not is_rack_domain(change.domain_id)]
 
     # Check the whole plan now, so that it does not fail after some records are signed.
+    if not all(_is_cut(context, change) for change in (*changes, *wiring.changes)):
+        require_supported_agents(context.machines)
     plans = _planned_domains(context, site, state, changes)
     warnings += _compare_all_bounds(session, context, site, plans.values())
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
@@ -393,6 +395,15 @@ def plan_site(
         site={**site, **wiring.created},
         changes=tuple(changes),
     )
+
+
+def _is_cut(context: PowerContext, change: SiteChange) -> bool:
+    """Whether a change only lowers a budget or a fallback."""
+    if change.action is Action.FALLBACK:
+        return not is_raised(_fallback_in(context, change.domain_id), change.fallback)
+    if change.action is Action.FIXED_RACK:  # this follows the rack's budget, which is checked
+        return True
+    return change.action is Action.LOWER
 
 
 def _changing_racks(

@@ -55,7 +55,6 @@ from esnode.sdk._power.breakers import planned_wiring_conditions
 from esnode.sdk._power.circuits import (
     OwnerPlan,
     check_bounds,
-    older_agent_warnings,
     plan_owner,
     plan_slot_change,
     planned_site,
@@ -262,8 +261,6 @@ def _plan_table(
             table.fallback,
         )
         warnings += (condition.text for condition in conditions)
-        if planned.wiring.circuits:
-            warnings += older_agent_warnings(context.machines, owner)
     elif not is_rack:
         warnings += busway_warnings(site, domain_id, plans)
 

@@ -33,6 +33,7 @@ from esnode.power.admin.layout_changes import (
 )
 from esnode.power.admin.nested_domains import domains_above, nested_change
 from esnode.power.admin.node_lookup import check_rack, find_machine
+from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.sdk._base.context import (
     PowerContext,
     fetch_context,
@@ -191,6 +192,7 @@ def plan_slot_removal(session: Session, rack: str, name: str) -> LayoutPlan:
 def plan_margin(session: Session, rack: str, ratio: Fraction) -> LayoutPlan:
     """Plan a new margin."""
     context, config = _fetch_config(session, rack)
+    require_supported_agents(context.machines)
     return plan_layout(
         session,
         context,
@@ -227,6 +229,7 @@ def configs_above(context: PowerContext, config: DomainConfig) -> list[DomainCon
 
 def _plan_everywhere(session: Session, context: PowerContext, change: ChangePrepared) -> LayoutPlan:
     """Validate a change to slots in a rack and in every domain above it."""
+    require_supported_agents(context.machines)
     plan = plan_layout(session, context, change)
     above = []
     for config in configs_above(context, plan.config):

@@ -17,8 +17,6 @@ from esnode.readings._power_states import NodePowerState
 from esnode.readings.schemas.power import NodePowerStatus
 
 _LINES_MAX = 20
-_OLDER_KEYS = {"is_diskless": UnmetKind.DISKLESS, "is_persistence_off": UnmetKind.PERSISTENCE_OFF}
-"""All that agents before 0.7.0 say about themselves, as keys of `cap`."""
 
 
 def slot_floors(layout: Layout) -> dict[NodeId, int]:
@@ -71,7 +69,6 @@ def _rack_facts(
         RackNodeFacts(
             name=document["node"],
             findings=_findings(document),
-            is_older_agent="findings" not in document,
             is_observing=document["state"] == NodePowerState.OBSERVING,
             slot_floor_watts=floors.get(node_id),
             needed_floor_watts=parts["floor_watts"]
@@ -85,8 +82,6 @@ def _rack_facts(
 
 
 def _findings(document: NodePowerStatus) -> list[Finding]:
-    if "findings" not in document:
-        return [Finding(kind) for key, kind in _OLDER_KEYS.items() if document["cap"].get(key)]
     return [
         Finding(UnmetKind(finding["kind"]), finding["detail"])
         for finding in document["findings"]

@@ -18,6 +18,9 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.admin.inventory import InventoryNode
+from esnode.readings._domain_draw import Load, add_loads
+from esnode.readings._power_states import SLOTS_WITHOUT_NODE
+from esnode.readings.schemas._draw import DomainDraw
 from tests.support.builders.cluster_documents import node, quantity
 
 RACK = PowerDomainId("rack:r01")
@@ -170,12 +173,14 @@ def power_document(founding: GenesisCommand | None = None, **more: Any) -> dict[
             {
                 "device": f"GPU-{index}", "kind": "gpu", "index": index, "minimum_watts": 200,
                 "maximum_watts": 700, "limit_watts": 500, "draw_watts": 350, "set_by": "esnode",
-                "is_given_up": False, "refusal": "",
+                "is_given_up": False, "refusal": "", "limited_by": None,
             }
             for index in range(8)
         ],
         "currencies": [] if founding is None else [domain_document(founding)],
         "alarms": [],
+        "findings": [],
+        "requires_budget": {node_id(number).hex(): False for number in range(1, 5)},
     }  # fmt: skip
     return document | more
 
@@ -211,8 +216,27 @@ def domain_document(founding: GenesisCommand, **more: Any) -> dict[str, Any]:
         "stranded_watts": 0,
         "alarms": [],
         "slots": slots,
-    }
-    return known | more
+        "layout_support": {},
+        "reset_token": None,
+    } | more
+    return {"total_draw": total_draw_of(known)} | known
+
+
+def total_draw_of(domain: dict[str, Any]) -> DomainDraw:
+    """Return the `total_draw` that matches a domain's other figures."""
+    loads = [Load(domain["draw_watts"], is_estimated=bool(domain.get("draw_modelled_count")))]
+    loads += (
+        Load(
+            None,
+            assumed_watts=slot["floor_watts"] if slot["is_static"] else 0,
+            is_bounded=slot["state"] in SLOTS_WITHOUT_NODE,
+        )
+        for slot in domain["slots"]
+        if slot["draw_watts"] is None
+    )
+    limit = domain.get("limit")
+    bound_watts = limit["watts"] if limit else domain["budget_watts"]
+    return add_loads(loads, domain.get("metered_watts"), bound_watts)
 
 
 def cluster_nodes(count: int, **states: str) -> list[dict[str, Any]]:

@@ -14,7 +14,7 @@ from esnode.inputs.errors import shortened_list
 from esnode.power._unmet.rack import UnmetCondition, unmet_conditions
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._domain.members import nodes_outside, observe_slot, scoped_to
-from esnode.power.report._draw import FRESH_SECONDS, is_fresh
+from esnode.power.report._draw import FRESH_SECONDS
 from esnode.power.report._moving_shares import overlap_watts
 from esnode.power.report.domain_total import domain_total
 from esnode.power.report.status import (
@@ -109,16 +109,6 @@ def domain_conditions(status: PowerStatus, config: DomainConfig) -> list[UnmetCo
 
     outside = frozenset(nodes_outside(status, config))
     return unmet_conditions(rack_facts(status, config, outside, FRESH_SECONDS))
-
-
-def older_agent_alarms(status: PowerStatus, config: DomainConfig) -> list[str]:
-    older = [
-        report.name
-        for node_id, report in status.peer_reports.items()
-        if not report.supports_nested_domains and is_fresh(report) and node_id in config.holders
-    ]
-    line = "an older agent ignores this domain's throttle, peak and temporary limits"
-    return [f"upgrade {', '.join(older)}: {line}"] if older else []
 
 
 def metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:

@@ -200,8 +200,6 @@ def _peak_note(state: str, control: BudgetControl | None) -> str:
         return "peers count it at its last cap if they can, and else at up to its share of the peak"
     if state == SlotState.REFUSING:
         return "peers count it at up to its share of the peak"
-    if control is None and state != SlotState.MISSING:
-        return "the agent ignores the peak, so peers count it at its full share; upgrade it"
     is_unknown = control is BudgetControl.CAP and state == SlotState.ENFORCING
     return "no estimate of its draw, so its cap stays within the budget" if is_unknown else ""
 

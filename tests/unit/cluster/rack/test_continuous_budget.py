@@ -13,9 +13,6 @@ from cluster.rack.ledger.commands import BudgetSet, decode_power_command, encode
 from cluster.rack.regulator import BudgetControl, MeanRegulator
 from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL
-from esnode.power.admin.errors import PowerCommandError
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.peaks import check_peak
 from simulations.power.operator import DOMAIN_ID, SimulatedOperator
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
@@ -107,22 +104,3 @@ def test_node_that_cannot_lower_its_draw_reports_it():
 
     assert regulator.control(20) is BudgetControl.EXCEEDED
     assert regulator.slack_watts(5000, 20) < 0
-
-
-@pytest.mark.parametrize(
-    ("rack", "support", "message"),
-    [
-        ("r00", {A.hex(): True, B.hex(): False}, "upgrade b first"),
-        ("r00", {A.hex(): True}, "cannot verify that b"),
-        ("feed-a:r00", {A.hex(): True, B.hex(): False}, "upgrade b first"),
-    ],
-)
-def test_peak_is_refused_unless_every_agent_supports_it(rack, support, message):
-    nodes = [
-        InventoryNode(node_id=one, name=chr(one[0]), rack="r00", state="alive") for one in (A, B)
-    ]
-
-    with pytest.raises(PowerCommandError, match=message):
-        check_peak(
-            rack, 8000, 10_000, config=operator(None).rack_config, machines=nodes, support=support
-        )

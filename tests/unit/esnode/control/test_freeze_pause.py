@@ -10,7 +10,6 @@ from esnode.control.guardrails.rules import EVERYTHING, Guardrails, Pause
 from esnode.control.guardrails.types import FEATURES, OVERDRAW, Execute, Mode
 from esnode.control.status import describe_control
 from esnode.display.freeze import freeze_line
-from esnode.federation.freeze_status import is_too_old
 from tests.support.builders.action_cases import proposal
 
 PAUSE = Pause(reason="the rack is frozen (test)", by="ada", at_unix_seconds=0.0)
@@ -46,9 +45,3 @@ def test_freeze_line_names_the_exceptions_and_keeps_text_as_text():
 
     assert line.startswith("FROZEN all racks except r02, by operator 'ada' since 1970-01-01")
     assert line.isprintable()
-
-
-def test_only_known_releases_before_0_4_are_too_old():
-    versions = ("0.1.0", "0.3.0+gb19ba911", "0.4.0", "0.10.0", "1.0", "", None)
-
-    assert [version for version in versions if is_too_old(version)] == list(versions[:2])

@@ -298,18 +298,14 @@ def test_versions_are_listed_in_the_order_of_their_releases() -> None:
     assert list(_versions(rows, ()).items()) == [("0.9.0", 1), ("0.10.0", 2)]
 
 
-@pytest.mark.parametrize(
-    ("version", "is_warned"), [("0.10.0", False), ("0.9.0", False), ("0.8.0", True)]
-)
-def test_expiry_without_an_issuer_matters_only_to_older_agents(version, is_warned) -> None:
+def test_expiry_without_an_issuer_is_no_warning() -> None:
     seen = known()
     late = seen.now_unix_seconds + 800 * 86_400
     faults = ClusterFaults(shared_names={}, now_unix_seconds=late, is_expiry_enforced=False)
-    state = replace(seen.own_state, agent_version=version)
 
-    document = describe_cluster(replace(seen, own_state=state, faults=faults))
+    document = describe_cluster(replace(seen, faults=faults))
 
-    assert ("certificate-ended" in codes(document)) is is_warned
+    assert "certificate-ended" not in codes(document)
 
 
 @pytest.mark.parametrize(

@@ -4,12 +4,9 @@ The command that creates such a budget, and the messages that remove a node from
 size limits. A budget with too many nodes is refused.
 """
 
-from contextlib import nullcontext
-from types import SimpleNamespace as Fake
-
 import pytest
 
-from cluster.base.errors import Malformed, PeerFault
+from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.identity.operator_records import BODY_BYTES_MAX
@@ -32,7 +29,6 @@ from cluster.rack.ledger.messages import (
     read_statement,
 )
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, Epoch
-from esnode.federation.submission_checks import _check_size
 
 RACK, ROW = "rack:" + "r" * 35, "row:" + "a" * 36
 NODES = [NodeId(number.to_bytes(16)) for number in range(300)]
@@ -97,13 +93,3 @@ def test_each_operator_log_is_read_once():
     first, second = OperatorLog(), OperatorLog()
 
     assert [count(log) for log in (first, first, second, second)] == [1, 1, 2, 2]
-
-
-@pytest.mark.parametrize(
-    ("count", "older", "is_refused"), [(201, 0, True), (201, 250, False), (200, 0, False)]
-)
-def test_large_row_is_refused_while_a_member_would_skip_it(count, older, is_refused):
-    member = Fake(identity=Fake(node_id=NODES[older], name="old"), release=(0, 3))
-
-    with pytest.raises(PeerFault, match="upgrade old first") if is_refused else nullcontext():
-        _check_size(genesis(ROW, count, 3), [member])

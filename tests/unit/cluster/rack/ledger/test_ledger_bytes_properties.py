@@ -15,7 +15,6 @@ from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import KINDS, decode_power_command
 from cluster.rack.ledger.messages import (
     AccountUpdate,
-    AllowanceLoan,
     Grant,
     Message,
     OverloadReport,
@@ -81,7 +80,6 @@ MESSAGES = st.one_of(
     st.builds(Grant, epoch=EPOCHS, sequence=NUMBERS, shares=SHARES, row=ROWS),
     st.builds(Receipt, epoch=EPOCHS, sequence=NUMBERS, row=ROWS),
     st.builds(OverloadReport, stamp=NUMBERS, cut_ppm=NUMBERS),
-    st.builds(AllowanceLoan, stamp=NUMBERS, joules=NUMBERS),
 )
 FROZEN = st.builds(Frozen, rank=st.integers(0, 9), digest=st.binary(min_size=16, max_size=16))
 LEDGER_STATES = st.builds(

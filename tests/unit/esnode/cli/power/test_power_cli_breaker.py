@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from tests.support.builders.power_documents import node_id
 from tests.support.harness.power_machines import (
     domain_config_of,
     found,
@@ -22,8 +21,6 @@ def rack(tmp_path, monkeypatch):
     file.write_text(file.read_text().replace("margin = 0", "margin = 0.03"))
     with rack_agent(machine) as agent:
         found(machine, agent)
-        support = {node_id(number).hex(): True for number in range(1, 5)}
-        agent.answers["/v1/power"][1]["peak_support"] = support
         yield lambda line: machine.power(*f"budget set r01 {line} --wait 0s --yes".split()), agent
 
 

@@ -26,7 +26,7 @@ def rack(tmp_path, monkeypatch):
         file.write_text(file.read_text().replace("margin = 0", f"margin = {margin}"))
         found(machine, agent)
         support = {node_id(number).hex(): True for number in range(1, 5)}
-        power = power_document(founded()) | {"peak_support": dict(support)}
+        power = power_document(founded())
         power["currencies"][0]["layout_support"] = support
         agent.answers["/v1/power"] = (200, power)
         return lambda line: machine.power(*line.split(), "--yes")
@@ -64,12 +64,3 @@ def test_previews_and_errors_account_for_the_peak(rack, line, code, text):
     result = run(line)
 
     assert (result.exit_code, text in result.output) == (code, True), result.output
-
-
-def test_join_warns_about_an_agent_that_ignores_the_peak(rack):
-    create, agent = rack
-    run = create(0.03)
-    assert run(SET_PEAK).exit_code == 0
-    agent.answers["/v1/power"][1]["peak_support"][node_id(4).hex()] = False
-
-    assert "ignores the peak" in run("join gpu-04 --slot u41 --dry-run").output

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.builders.power_documents import node_id, power_document
+from tests.support.builders.power_documents import power_document
 from tests.support.harness.power_machines import (
     domain_config_of,
     found,
@@ -28,16 +28,6 @@ def test_removal_is_signed_once_and_not_in_a_dry_run(rack):
     count = len(agent.log().records)
     assert "already removed" in run("budget remove r01").stdout
     assert (domain_config_of(agent).is_removed, len(agent.log().records)) == (True, count)
-
-
-def test_removal_is_refused_with_an_older_agent(rack):
-    run, agent = rack
-    agent.answers["/v1/power"][1]["peak_support"] = {node_id(2).hex(): False}
-
-    result = run("budget remove r01")
-
-    assert (result.exit_code, domain_config_of(agent).is_removed) == (1, False)
-    assert "upgrade gpu-02 first" in result.stderr
 
 
 @pytest.mark.parametrize(

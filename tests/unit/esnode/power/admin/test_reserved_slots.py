@@ -36,15 +36,15 @@ def nodes(*numbers, **more):
     return [machine(number, **{"lowest_watts": 1000.0} | more) for number in numbers]
 
 
-def report_of(config, older=()):
+def report_of(config, unheard=()):
     slots = (InventorySlot(slot=one.name, node_id=one.node_id, state="") for one in config.slots)
-    support = {node_id(number): number not in older for number in range(1, 10)}
+    reporting = frozenset(node_id(number) for number in range(1, 10) if number not in unheard)
     return InventoryDomain(
-        domain_id=RACK, epoch=FIRST_EPOCH, version=1, slots=tuple(slots), layout_support=support
+        domain_id=RACK, epoch=FIRST_EPOCH, version=1, slots=tuple(slots), reporting_nodes=reporting
     )
 
 
-def reconcile(machines, declared=DECLARED, *, older=(), silent=()):
+def reconcile(machines, declared=DECLARED, *, unheard=(), silent=()):
     """Run `power reconcile`'s planner until it has no command left to sign.
 
     Return the rack, the signed commands, and the reason why the planner waits.
@@ -57,7 +57,7 @@ def reconcile(machines, declared=DECLARED, *, older=(), silent=()):
             command = next_slot_command(
                 declared,
                 config,
-                domain=report_of(config, older),
+                domain=report_of(config, unheard),
                 waiting_for=dict.fromkeys(config.layout.pending, silent),
                 machines=machines,
             )
@@ -121,18 +121,18 @@ def test_static_loads_are_added_but_never_lowered():
 
 
 @pytest.mark.parametrize(
-    ("machines", "older", "reason"),
+    ("machines", "unheard", "reason"),
     [
         (nodes(1, 2) + nodes(3, state="failed") + nodes(4, name="gpu-03"), (), "was reimaged"),
         (nodes(1, 2, 3) + nodes(4, name="gpu-03"), (), "was reimaged"),
         (nodes(1, 2, 4) + nodes(3, state="failed"), (), "gpu-03 is not reporting"),
-        (nodes(1, 2, 3, 4), (2,), "gpu-02 runs an older esnode agent"),
-        (nodes(1, 2, 3, 4), (4,), "gpu-04 runs an older esnode agent"),
+        (nodes(1, 2, 3, 4), (2,), "gpu-02 is alive, but is not reporting"),
+        (nodes(1, 2, 3, 4), (4,), "gpu-04 is alive, but is not reporting"),
         (nodes(1, 2, 3) + nodes(4, lowest_watts=None), (), "gpu-04 reports no power limits"),
     ],
 )
-def test_nothing_is_signed_for_a_node_that_must_wait(machines, older, reason):
-    _, commands, waiting = reconcile(machines, older=older)
+def test_nothing_is_signed_for_a_node_that_must_wait(machines, unheard, reason):
+    _, commands, waiting = reconcile(machines, unheard=unheard)
 
     assert not commands
     assert reason in waiting

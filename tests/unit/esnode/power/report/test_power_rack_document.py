@@ -15,7 +15,6 @@ from esnode.power.measure.settling import ObservedSettleTime
 from esnode.power.report._draw import domain_draw
 from esnode.power.report.status import SCHEMA, PowerStatus, RowFact
 from esnode.power.report.status_rack import slots_of
-from esnode.readings._older_power import draw_of_domain
 from tests.support.builders.rack_documents import (
     CONFIG,
     FOUNDED,
@@ -413,12 +412,10 @@ def test_own_slot_has_the_cap_in_force_and_a_raise_counts_once_reported(
     assert rack["caps_watts"] == total_watts
 
 
-def test_derived_draw_of_an_older_agent_equals_the_served_one():
+def test_total_draw_assumes_static_loads_and_is_incomplete_beside_a_silent_node():
     silent = {A: peer("gpu-01"), B: peer("gpu-02", age_seconds=60.0)}
     for known in (KNOWN, replace(KNOWN, peer_reports=silent)):
-        rack = dict(domain_id(known))
-        served = rack.pop("total_draw")
+        served = domain_id(known)["total_draw"]
 
-        assert draw_of_domain(rack) == served
         assert served["assumed_watts"] == 300
         assert served["is_complete"] == (known is KNOWN)

@@ -13,7 +13,6 @@ from esnode.display._verdict import power_text, verdict_lines, work_lines
 from esnode.display.table import TableStyle
 from esnode.federation.status import ReportedNodeState
 from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
-from esnode.readings._older_power import draw_of_domain
 from tests.support.builders.cluster_known import (
     R02,
     STATE,
@@ -45,8 +44,7 @@ ABOVE_RATING = FAULT | {"kind": "above_rating", "details": ["r01 has 3,000 W"]}
 
 
 def verdict(work=(), **domain):
-    document = domain_document(founded(), metered_watts=None) | domain
-    document = {"grade_detail": "", "total_draw": draw_of_domain(document)} | document
+    document = domain_document(founded(), **{"metered_watts": None, "grade_detail": ""} | domain)
     return verdict_of_domain(document, work_of_nodes(work))
 
 
