@@ -27,7 +27,7 @@ class LogDigest:
 
     def __init__(self) -> None:
         self.value = 0
-        """0 if there is none, as from an agent before 0.5.0."""
+        """0 if there is none."""
         self._earlier: deque[int] = deque(maxlen=_DIGESTS_MAX)
         self._retries: dict[int, _Retry] = {}
         """The next sync for each unknown digest that a peer has shown."""

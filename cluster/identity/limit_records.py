@@ -6,7 +6,7 @@ its predecessor.
 
 These records are *detached*: they have sequence 0 and no predecessor. Limits only lower and the
 lowest wins, so their order does not matter. They therefore cannot fork or block the operator log,
-may be signed on both sides of a partition, and can be discarded. Agents before 0.3.0 skip them.
+may be signed on both sides of a partition, and can be discarded.
 """
 
 import zlib
@@ -64,9 +64,9 @@ class LimitAdded:
     ramp_seconds: int = 0
     reason: str = ""
     is_mean: bool = False
-    """Bounds each minute's mean draw instead of the caps. Agents before 0.4.0 bound the caps."""
+    """Bounds each minute's mean draw instead of the caps."""
     is_lost_feed: bool = field(default=False, repr=False)
-    """A rehearsal: the domains' fallbacks apply too. Agents before 0.8.0 apply only the watts."""
+    """A rehearsal: the domains' fallbacks apply too."""
 
     @property
     def end_unix_seconds(self) -> int:

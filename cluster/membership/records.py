@@ -132,7 +132,7 @@ class SyncRequest:
     offered: tuple[bytes, ...] = field(repr=False, default=())
     """Encoded records pushed to the peer, including the caller's proof of membership."""
     digests: tuple[bytes, ...] = field(repr=False, default=())
-    """Of the old blocks of the caller's operator log. Agents before 0.5.0 resend those blocks."""
+    """Of the old blocks of the caller's operator log."""
     offset: int | None = None
     """Asks for the page that starts at this part of the response."""
     buckets: tuple[bytes, ...] = field(repr=False, default=())

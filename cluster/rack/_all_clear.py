@@ -26,7 +26,7 @@ class ClearDomain:
 class AllClear:
     """What a rack confirms to be in order.
 
-    The default confirms nothing. Older agents and small clusters send only that.
+    The default confirms nothing. Small clusters send only that.
     """
 
     is_quiet: bool = False

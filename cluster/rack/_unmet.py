@@ -91,7 +91,7 @@ def encode_checks(checks: NodeChecks | None) -> "Value":
 
 
 def decode_checks(value: "Value") -> NodeChecks | None:
-    """Return None for an agent before 0.7.0. The kinds of a newer agent are ignored."""
+    """Return None if the field is missing or invalid. The kinds of a newer agent are ignored."""
     if type(value) is not int or value < 0:
         return None
     unmet = (kind for index, kind in enumerate(UnmetKind) if value & (2 << index))

@@ -65,7 +65,7 @@ class WorkDigest:
     """The source of the slowest job's limit, such as ``rack`` or ``thermal``."""
     longest_unused_job: NamedJob | None = None
     gpus: GpuCounts | None = None
-    """None for agents before 0.8.0."""
+    """None if the node has not reported it."""
 
     def on_node(self, node: str) -> "WorkDigest":
         """Return the digest with the name of the node that sent it."""
@@ -130,7 +130,7 @@ def encode_work(work: WorkDigest | None) -> Value:
 
 
 def decode_work(value: Value) -> WorkDigest | None:
-    """Return None for an agent before 0.7.0, and for an invalid digest."""
+    """Return None if the digest is missing or invalid."""
     if not isinstance(value, tuple) or len(value) < 6:
         return None
     capped, speed, throttled, unused, seconds = map(_number, value[:5])

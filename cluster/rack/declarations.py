@@ -8,7 +8,7 @@ A declaration with parts describes a *divided* domain: one that is too large for
 bound holds because the budgets of its parts total no more than its own. No agent enforces it.
 
 A declaration without parts ends such a division, and marks the domain's next budget as planned, so
-that it is not mistaken for an emergency cut. Agents before 0.4.0 store and relay the record unread.
+that it is not mistaken for an emergency cut.
 
 A declaration may also list the meters of a domain above racks, which then replace the earlier ones.
 """
@@ -42,7 +42,7 @@ class Declaration:
     meters: tuple[str, ...] | None = None
     """None leaves the meters as they are."""
     ends_cut: bool = False
-    """The present budget, if it is this one, no longer counts as a cut. Since 0.6.0."""
+    """The present budget, if it is this one, no longer counts as a cut."""
 
     @property
     def limit_watts(self) -> int:

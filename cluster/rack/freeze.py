@@ -6,7 +6,6 @@ log*, which every node replicates.
 
 A freeze covers one rack or the cluster, including racks that are added later. An unfreeze names the
 freezes that it lifts, so a freeze that was signed concurrently stays in force in any log order.
-Agents before 0.4.0 store and relay both records without reading them.
 """
 
 from collections import defaultdict

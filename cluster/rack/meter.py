@@ -68,9 +68,9 @@ class MeterReport:
     age_seconds: float
     max_age_seconds: float
     interval_seconds: float | None = None
-    """The time between polls; None from agents before 0.5.0."""
+    """The time between polls; None if it is not reported."""
     currents: bytes = field(default=b"", repr=False)
-    """A PDU's encoded line and bank currents; empty without any, and from agents before 0.8.0."""
+    """A PDU's encoded line and bank currents; empty without any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

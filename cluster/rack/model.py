@@ -126,14 +126,14 @@ class NodeState:
     budget_control: BudgetControl | None = None
     """None if the agent is too old to support a peak."""
     conditions: tuple[Condition, ...] = ()
-    """As many as fit. Agents before 0.3.0 send only `flags`."""
+    """As many as fit."""
     omitted_condition_count: int = 0
     supports_nested_domains: bool = False
     """Whether the agent treats a row or feed as it treats its rack, and reads rack reports."""
     power_checks: NodeChecks | None = None
-    """None for agents before 0.7.0."""
+    """None if the node has not reported them."""
     work: WorkDigest | None = None
-    """None for agents before 0.7.0, and if the state has no room for it."""
+    """None if the state has no room for it."""
     pooled_draw_watts: float | None = None
     """The draw by which the node regulates; None while it keeps within its own allowance."""
 

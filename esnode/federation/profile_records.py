@@ -1,4 +1,4 @@
-"""The operator record that distributes an efficiency profile. Older agents only relay it."""
+"""The operator record that distributes an efficiency profile."""
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed

@@ -13,7 +13,7 @@ from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 
 STOP_NOTICE_RPC = "agent-stopping/1"
 _LEAVE_NOTICE_RPC = "node-leaving/1"
-"""The request is the name of the user. Older agents refuse it."""
+"""The request is the name of the user."""
 _USER_BYTES_MAX = 256
 _SECONDS_MAX = 0.5
 

@@ -77,7 +77,7 @@ from esnode.runtime._beat import next_snapshot
 POWER_CHANNEL = 1
 """Application channel for power messages."""
 _RACK_REPORT_CHANNEL = 2
-"""Older agents ignore this channel, but would count rack reports as malformed."""
+"""Rack reports have their own channel, on which agents of 0.11.0 expect them."""
 POWER_CHANNELS = (POWER_CHANNEL, _RACK_REPORT_CHANNEL)
 POLL_SECONDS = 0.2
 """The usual pause between two polls of the devices' limits. A steady load lengthens it."""
@@ -588,8 +588,8 @@ class PowerGovernor:
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
             return
-        is_unknown_to_older_agents = isinstance(effect.message, RackReport)
-        channel = _RACK_REPORT_CHANNEL if is_unknown_to_older_agents else POWER_CHANNEL
+        is_rack_report = isinstance(effect.message, RackReport)
+        channel = _RACK_REPORT_CHANNEL if is_rack_report else POWER_CHANNEL
         message = Application(channel=channel, priority=0, payload=payload)
         self._send_once(effect.to, message)
         if self._nursery is not None:

@@ -120,7 +120,7 @@ def budget(
     older = claims.known_older_members(life, server)
     outcome = life.sign(server, command, key)
     after = life.expected.budget(server.rack)
-    if older and after is not None and (before is None or after > before):
+    if older and (after.watts > before.watts or after.caps_watts > before.caps_watts):
         life.fail("older-member", f"{node} creates or raises a budget beside {older[0]}")
     if wait_seconds:
         claims.check_budget_applied(life, server.rack, outcome)

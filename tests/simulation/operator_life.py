@@ -227,7 +227,8 @@ def nothing_relies_on_an_unsupported_agent():
     site.sign("n1", "power budget set r01 1700W --peak 2400W")
 
     def unmet_kinds():
-        return [condition["kind"] for condition in site.domain("n1")["unmet_conditions"]]
+        (rack,) = site.run("n1", "power status --json").document["currencies"]
+        return [condition["kind"] for condition in rack["unmet_conditions"]]
 
     site.restart_as("n2", "0.11.0")
     site.sign("n1", "power budget set r01 1800W --peak 2400W")
@@ -249,7 +250,7 @@ def nothing_relies_on_an_unsupported_agent():
         "margin set r01 5%",
         "site apply site.toml",
     ):
-        assert "upgrade n2 first" in site.sign("n1", f"power {command} --dry-run", 1).output
+        assert "upgrade n2 first" in site.sign("n1", f"power {command}", 1).output
 
     site.sign("n1", "power budget set r01 1700W")
     Path("site.toml").write_text("[racks.r01]\nbudget = 1600")

@@ -234,6 +234,20 @@ def cluster_renew():
     wait_for(site, lambda: "certificate" not in shown(site, "cluster alerts").lower())
 
 
+def cluster_revoke():
+    """The suggested `cluster revoke` command revokes an operator key by its serial."""
+    site = BusySite("r01")
+    life = site.life
+    operations.add_key(life, "n1")
+    site.wait(6)
+    refusal = site.sign("n1", "cluster operator remove unknown", 2).output
+    serial = re.search(r"ops\s+\((\w+)\)", refusal)[1]
+    type_in(site, printed_command(refusal, "cluster revoke").replace("SERIAL", serial))
+    attempt = site.run("n1", f"power budget set r01 950W --yes --operator-dir {life.key_folder('ops')}")
+    assert attempt.exit_code != 0
+    assert "revoked" in attempt.output
+
+
 def cluster_unfreeze():
     site = capped_rack()
     type_in(site, "cluster freeze --rack r01 --reason test")

@@ -26,6 +26,10 @@ def test_raise_under_a_full_row_predicts_no_gain():
     play("raise_under_a_full_row_predicts_no_gain")
 
 
+def test_nothing_relies_on_an_unsupported_agent():
+    play("nothing_relies_on_an_unsupported_agent")
+
+
 def test_first_preview_uses_only_the_terms_of_the_tutorial():
     play("first_preview_uses_only_the_terms_of_the_tutorial")
 

@@ -6,7 +6,7 @@ A domain that was created from its racks has a slot ``RACK/SLOT`` for each of th
 with other slot names contains the racks of its nodes. Any other domain, such as a feed that serves
 part of a rack, contains only the nodes that it lists.
 
-A rack of older agents is *fixed*: none of its nodes is a member, and its whole budget is one static
+Old logs can have a *fixed* rack: none of its nodes is a member, and its whole budget is one static
 load, whose slot has the ID of the rack's domain as its name.
 """
 

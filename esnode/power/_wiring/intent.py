@@ -1,7 +1,7 @@
 """The operator record that marks racks as half-way through a change of several records.
 
 A command signs it before its first change, and again after its last. In between, and after an
-interruption, the status of those racks is not healthy. Older agents store and relay it unread.
+interruption, the status of those racks is not healthy.
 
 The body is this array: subject, format, whether the change is open, racks. The subject of one rack
 is its domain's ID, so that a key which is restricted to that rack may sign the record.

@@ -6,7 +6,7 @@ with the present burst. An *excess* is the draw above the budget, as a part of t
 
 Sparse readings cannot tell a burst from a lasting rise, so the model holds each of them to the
 budget. It also predicts no joint bursts where the agents allow none: under a limit on the mean, a
-fallback in force or a second feed with brief overload, or beside an agent before 0.9.0.
+fallback in force or a second feed with brief overload, or beside an unsupported agent.
 """
 
 from collections import deque
