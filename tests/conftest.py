@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.compat.release import COMMITS, Release, install
+from tests.compat.release import LAST_RELEASE, Release, install
 
 pytest_plugins = ["tests.support.plugins.result_record", "tests.support.plugins.strict_skips"]
 
@@ -117,13 +117,5 @@ def power_meters_tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
-    """The oldest release, installed from git history."""
-    return install(tmp_path_factory.mktemp("release"))
-
-
-@pytest.fixture(scope="session", params=COMMITS)
-def each_release(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Release:
-    """Runs a test once for every release."""
-    return install(tmp_path_factory.mktemp("release"), request.param)
+    """The last release, installed from git history."""
+    return install(tmp_path_factory.mktemp("release"), LAST_RELEASE)

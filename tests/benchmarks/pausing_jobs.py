@@ -16,7 +16,7 @@ from pathlib import Path
 from esnode.drivers.simulated.demand_traces import DemandTrace, TraceColumn, write_demand_trace
 from simulations.replay import demand_score
 from tests.benchmarks.measuring import cpu_seconds
-from tests.compat.release import install
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.builders.server_metrics import VLLM_RECORDED
 from tests.support.harness.nvml_racks import NvmlRack
 
@@ -72,7 +72,7 @@ def start_rack(folder, stack, seconds, older_nodes):
     rack.machines["server"].environment |= serve_recorded_metrics(stack)
     # Not in the agents' working directory, from which all of them would import it.
     release_folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    release = install(release_folder, "0.5.0") if older_nodes else None
+    release = install(release_folder, LAST_RELEASE) if older_nodes else None
     for node in older_nodes:
         rack.machines[node].environment |= release.environment
     rack.form()
@@ -102,7 +102,7 @@ def measure(rack, peak_watts):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--older", nargs="+", choices=NODES, default=(), help="these run 0.5.0")
+    parser.add_argument("--older", nargs="+", choices=NODES, default=(), help="the last release")
     parser.add_argument("--strict", action="store_true", help="allow no peak")
     parser.add_argument("--seconds", type=int, default=200)
     options = parser.parse_args()

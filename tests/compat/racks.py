@@ -24,8 +24,6 @@ class UpgradingRack(MovingRack):
         self.limit = None
         super().__init__(folder, stack, (*FLAGS, f"--enable-local-tsdb={self.has_policies}"))
         self.environments = dict.fromkeys(NAMES, release.environment if release else {})
-        self.submit_times = {}
-        """When each migrated job was submitted, as its first node reported."""
 
     def flags_of(self, name):
         return (*super().flags_of(name), f"--local-tsdb-path={self.folder / name}-history")
@@ -62,7 +60,6 @@ class UpgradingRack(MovingRack):
         self.run("simulated", "heat", "0", "--cooling-ratio", "0.1", on=THREE)
         self.run("simulated", "fault", "0", "xid", "13", on=THREE)
         counter = self.submit(TWO)
-        self.submit_times[counter] = self.job(TWO, counter)["submitted_at"]
         self.wait_for_runs(1)
         self.migrate(counter, TWO, ONE)
         wait_until(lambda: all(self.state(THREE).values()), seconds=90, why="events and a hot GPU")

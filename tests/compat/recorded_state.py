@@ -3,9 +3,10 @@
     python -m tests.compat.recorded_state 0.11.0
 
 The archive has the state directories of a used rack, and `recording.json` with what the release's
-agents served just before they stopped. From 0.4.0 on, the rack is in a row beside a *fixed* rack,
-which trades no watts because its agent is too old. From 0.6.0 on, the archive also has trainings
-that the release's hook has saved. The keys in it were made for the recording, and protect nothing.
+agents served just before they stopped. From 0.4.0 to 0.11.0, the rack is in a row beside a *fixed*
+rack, which trades no watts because its agent is too old. From 0.6.0 on, the archive also has
+trainings that the release's hook has saved. Its keys were made for the recording, and protect
+nothing. Recording 0.1.0 again would need the package `starlette`.
 """
 
 import json
@@ -35,6 +36,9 @@ _JOB_KEYS = ("name", "epoch", "result", "exit_code", "submitted_at")
 
 def releases_since(version):
     return list(COMMITS)[list(COMMITS).index(version) :]
+
+
+_RELEASES_WITH_FIXED_RACKS = releases_since("0.4.0")[: releases_since("0.4.0").index("0.11.0") + 1]
 
 
 def training_command(framework):
@@ -103,7 +107,7 @@ def _record_rack(folder, release):
     with ExitStack() as stack:
         rack = UpgradingRack(folder, stack, release)
         jobs = rack.populate()
-        if release.version in releases_since("0.4.0"):
+        if release.version in _RELEASES_WITH_FIXED_RACKS:
             (folder / "old").mkdir()
             _add_fixed_rack(rack, install(folder / "old", "0.3.0"))
         # No process outlives the recording.

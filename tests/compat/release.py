@@ -66,7 +66,7 @@ class Release:
         return subprocess.check_output(command, cwd=self.path, env=environment, text=True)
 
 
-def install(folder, version="0.1.0"):
+def install(folder, version):
     """Return the release; skip the test if git history does not contain it.
 
     It is unpacked into `folder`, unless RELEASE_CACHE names a folder in which tests share one

@@ -5,21 +5,16 @@ from contextlib import ExitStack
 
 import pytest
 
-from esnode.readings.releases import is_unsupported
-from tests.compat.racks import JOB_FIELDS, ONE, THREE, TWO, UpgradingRack, eventually
-from tests.compat.release import COMMITS, install
+from tests.compat.racks import ONE, THREE, TWO, UpgradingRack, eventually
+from tests.compat.release import install
 from tests.support.harness.agents import run_esnode, running_agent, wait_until
 from tests.support.harness.power_racks import NAMES
 
 pytestmark = pytest.mark.process
 
-DEFAULT_LIMIT_WATTS = 700
-
 
 def recorded(rack, name):
     """Return a node's history samples and timeline events. An upgrade may only add to them."""
-    if not rack.has_policies:
-        return set()
     agent = rack.agents[name]
     samples = agent.get("/tsdb/export?metrics=esnode_gpu_power_limit_watts").text.splitlines()
     events = agent.get("/v1/cluster/timeline?since=0").json()["events"]
@@ -34,8 +29,6 @@ def usage(rack, name):
 
     That record says whether the rack met an operator's temporary power limit.
     """
-    if not rack.has_limits:
-        return 0, None
     agent = rack.agents[name]
     rows = agent.get("/v1/report?since=0&by=node").json()["rows"]
     record = agent.get(f"/v1/power/limits/{rack.limit}").json()["record"]
@@ -53,16 +46,8 @@ def check_limit_is_stored_as_enforced(rack, name):
 
 def upgrade_and_compare(rack, name, release):
     assert release.is_running(rack.agents[name])
-    if rack.has_limits:  # releases before 0.7.0 store this up to 10 s late, and not when they stop
-        eventually(lambda: check_limit_is_stored_as_enforced(rack, name))
+    eventually(lambda: check_limit_is_stored_as_enforced(rack, name))
     before, history = rack.state(name), recorded(rack, name)
-    # Releases before 0.3.0 report a migrated job's arrival as its submit time.
-    for job in before["jobs"].keys() & rack.submit_times.keys():
-        before["jobs"][job][JOB_FIELDS.index("submitted_at")] = rack.submit_times[job]
-    # Releases before 0.4.0 take the rack's cap for the original limit, if the GPU was capped when
-    # it overheated. The upgrade must correct that.
-    if release.version in ("0.1.0", "0.2.0", "0.3.0"):
-        before["thermal"] = [(gpu, DEFAULT_LIMIT_WATTS) for gpu, _ in before["thermal"]]
     energy_before, record_before = usage(rack, name)
     audits = {path: path.read_bytes() for path in rack.state_dir(name).glob("*/audit*.jsonl")}
     assert len(audits) == 2  # power and control
@@ -83,17 +68,8 @@ def upgrade_and_compare(rack, name, release):
     rack.run("audit", "verify", on=name)
 
 
-OLDEST, *MIDDLE, NEWEST = COMMITS
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "each_release",
-    [OLDEST, *(pytest.param(version, marks=pytest.mark.slow) for version in MIDDLE), NEWEST],
-    indirect=True,
-)
-def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
-    release = each_release
+def test_a_rolling_upgrade_loses_nothing(tmp_path, release):
     with ExitStack() as stack:
         rack = UpgradingRack(tmp_path, stack, release)
         jobs = rack.populate()
@@ -158,13 +134,11 @@ trio.run(StateFile(folder / "migrations.json", dict).save, {"7": migration})
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [*MIDDLE, NEWEST])
-def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory, version):
+def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, release):
     """An agent's stored state about Slurm survives an upgrade and a rollback.
 
     Slurm is unreachable, so the agent knows only what it has stored.
     """
-    release = install(tmp_path_factory.mktemp("release"), version)
     (tmp_path / "agent-state").mkdir(mode=0o700)
     release.python("-c", WRITE_SCHEDULER_STORES, str(tmp_path / "agent-state" / "scheduler"))
 

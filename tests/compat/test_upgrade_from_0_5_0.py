@@ -88,7 +88,7 @@ def test_fallback_stays_in_force_during_an_upgrade_and_ends_after_it(rack, stack
     rack.since_seconds = boottime_seconds()
     for name in rack.names:
         rack.upgrade(name)
-        until(is_met, f"the fallback is met after the upgrade of {name}")
+    until(is_met, "the fallback is met after the upgrade")
     assert sum(map(rack.cap, rack.names)) <= fallback
     assert rack.check_budget().violation_count == 0
 

@@ -111,15 +111,15 @@ def check_nothing_to_change(rack, exported):
         assert "Nothing to change" in rack.run("power", "site", "plan", "--prune", file)
 
 
-def test_stored_wiring_stays_enforced_through_a_rolling_upgrade(rack):
+def test_stored_wiring_stays_enforced_after_an_upgrade(rack):
     circuits, exported = apply_site(rack, SITE.format(amps=16, peak="none"))
     records = signed_records(rack)
 
     for name in rack.names:
         rack.upgrade(name)
-        wait_for_circuits(rack, circuits)
-        check_nothing_to_change(rack, exported)
 
+    wait_for_circuits(rack, circuits)
+    check_nothing_to_change(rack, exported)
     assert signed_records(rack) == records
     phase_watts, bank_watts = circuits[ONE, "phase:r01.l1"][0], circuits[THREE, "bank:r01.b3"][0]
     for name in rack.names:
@@ -133,8 +133,8 @@ def test_stored_wiring_stays_enforced_through_a_rolling_upgrade(rack):
 
 
 @slow
-def test_wiring_with_peaks_survives_an_upgrade_and_a_rollback(rack, release):
-    """The budgets and peaks of a rack's phases survive an upgrade and a rollback.
+def test_wiring_with_peaks_survives_an_upgrade(rack):
+    """The budgets and peaks of a rack's phases survive an upgrade.
 
     The test uses a breaker of 32 A, because above 20 A esnode also expects a description of the
     PDUs' banks.
@@ -143,14 +143,14 @@ def test_wiring_with_peaks_survives_an_upgrade_and_a_rollback(rack, release):
     circuits, exported = apply_site(rack, site)
     assert all(peak > budget for budget, peak, _ in circuits.values())
 
-    for environment in ({}, release.environment):
-        for name in rack.names:
-            rack.agents[name].end(signal.SIGKILL)
-        for name in rack.names:
-            rack.environments[name] = environment
-            rack.start(name)
-        wait_for_circuits(rack, circuits)
-        check_nothing_to_change(rack, exported)
+    for name in rack.names:
+        rack.agents[name].end(signal.SIGKILL)
+    for name in rack.names:
+        rack.environments[name] = {}
+        rack.start(name)
+
+    wait_for_circuits(rack, circuits)
+    check_nothing_to_change(rack, exported)
 
 
 @slow

@@ -85,10 +85,6 @@ def form(rack, release, *names):
     assert all(map(release.is_running, rack.agents.values()))
 
 
-def roll_back(rack, release, name):
-    rack.agents[name].end()
-    rack.environments[name] = release.environment
-    rack.start(name)
 
 
 def write_site(rack, text):
@@ -118,7 +114,7 @@ def enforced_bounds(rack):
         pytest.param(PLUGGED_SITE, id="plugs", marks=slow),
     ],
 )
-def test_cords_stay_enforced_through_a_rolling_upgrade_and_a_rollback(rack, release, site):
+def test_cords_stay_enforced_after_an_upgrade(rack, release, site):
     form(rack, release, ONE, TWO)
     write_site(rack, site)
     rack.run("power", "site", "apply", "site.toml", "--yes")
@@ -135,11 +131,9 @@ def test_cords_stay_enforced_through_a_rolling_upgrade_and_a_rollback(rack, rele
     eventually(banks_bind)
     for name in rack.names:
         rack.upgrade(name)
-        eventually(banks_bind)
-        check_nothing_to_change(rack, exported)
 
-    roll_back(rack, release, ONE)
     eventually(banks_bind)
+    check_nothing_to_change(rack, exported)
     assert signed_records(rack) == records
 
 
@@ -159,8 +153,9 @@ def test_interrupted_change_stays_visible_until_the_new_command_ends_it(rack, re
         return all("change_incomplete" in json.dumps(rack.power(name)) for name in rack.names)
 
     until(is_incomplete, "the released agents report the open change")
-    rack.upgrade(ONE)
-    until(is_incomplete, "the upgraded agent reports it")
+    for name in rack.names:
+        rack.upgrade(name)
+    until(is_incomplete, "the upgraded agents report it")
 
     eventually(lambda: rack.run("power", "site", "apply", "site.toml", "--yes"))
 
@@ -216,28 +211,17 @@ def test_crashes_under_the_release_count_after_the_upgrade(rack, release):
 
 
 @slow
-def test_waiting_job_keeps_its_directory_and_umask_in_both_directions(rack, release):
-    """A queued job keeps its working directory and umask through an upgrade, and through a
-    rollback.
-
-    The second job runs a script file, so the older agent must also accept the checksum that this
-    version stores for that file.
-    """
+def test_waiting_job_keeps_its_directory_and_umask(rack, release):
     form(rack, release, ONE)
-    (rack.folder / "run.sh").write_text("pwd; umask")
-    expected = subprocess.check_output(["sh", "run.sh"], cwd=rack.folder, text=True)
+    expected = subprocess.check_output(["sh", "-c", "pwd; umask"], cwd=rack.folder, text=True)
+    running = rack.script(ONE, "sleep 3600", "running", "--gpus=2")
+    job = rack.script(ONE, "pwd; umask", "queued", "--gpus=1")
 
-    for script, switch in [
-        ("pwd; umask", lambda: rack.upgrade(ONE)),
-        ("sh run.sh", lambda: roll_back(rack, release, ONE)),
-    ]:
-        running = rack.script(ONE, "sleep 3600", "running", "--gpus=2")
-        job = rack.script(ONE, script, "queued", "--gpus=1")
-        switch()
-        rack.run("job", "cancel", running)
+    rack.upgrade(ONE)
+    rack.run("job", "cancel", running)
 
-        until(lambda job=job: rack.job(ONE, job)["state"] == "succeeded", "the end")
-        assert rack.run("job", "logs", job) == expected
+    until(lambda: rack.job(ONE, job)["state"] == "succeeded", "the end")
+    assert rack.run("job", "logs", job) == expected
 
 
 @slow

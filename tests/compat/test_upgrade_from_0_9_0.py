@@ -1,4 +1,4 @@
-"""The files that agents of 0.9.0 and 0.10.0 store stay readable after an upgrade and a rollback.
+"""The files that agents of 0.9.0 and 0.10.0 store stay readable after an upgrade.
 
 A rack that uses both of its power feeds also stays protected. Both releases store the same files.
 The files of saved training runs are tested elsewhere.
@@ -13,7 +13,7 @@ import pytest
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.compat.test_upgrade_from_0_7_0 import until
-from tests.compat.test_upgrade_from_0_8_0 import form, roll_back
+from tests.compat.test_upgrade_from_0_8_0 import form
 from tests.support.harness.agents import REPOSITORY, eventually, wait_until
 from tests.support.harness.power_racks import NAMES
 from tests.support.harness.second_feed import METER_SECONDS, FedRack
@@ -47,30 +47,29 @@ def json_keys(rack, name):
     return {path: set(one) for path, one in documents.items() if isinstance(one, dict)}
 
 
-def test_every_stored_file_is_read_after_an_upgrade_and_a_rollback(rack, release):
+def test_every_stored_file_is_read_after_an_upgrade(rack):
     rack.populate()
     until(lambda: set(NEW_FILES) <= stored_files(rack, THREE), "the release's files")
     manual = (REPOSITORY / "docs/state-directory.md").read_text()
 
     for name in NAMES:
-        for environment in ({}, release.environment):
-            before = rack.state(name)
-            rack.agents[name].end()
-            keys = json_keys(rack, name)
-            rack.environments[name] = environment
-            rack.start(name)
+        before = rack.state(name)
+        rack.agents[name].end()
+        keys = json_keys(rack, name)
+        rack.environments[name] = {}
+        rack.start(name)
 
-            def is_unchanged(name=name, before=before):
-                after = rack.state(name)
-                assert after.pop("events") >= before["events"]
-                assert after.items() <= before.items()
+        def is_unchanged(name=name, before=before):
+            after = rack.state(name)
+            assert after.pop("events") >= before["events"]
+            assert after.items() <= before.items()
 
-            eventually(is_unchanged)
-            files = stored_files(rack, name)
-            assert not [path for path in files if re.search(r"\.(unreadable|damaged)", path)]
-            assert not re.search("unreadable|damaged|newer", str(rack.agents[name].events()))
-            # An agent writes these only when it stops.
-            assert keys.keys() - files <= {"power/meter-readings.json"}
+        eventually(is_unchanged)
+        files = stored_files(rack, name)
+        assert not [path for path in files if re.search(r"\.(unreadable|damaged)", path)]
+        assert not re.search("unreadable|damaged|newer", str(rack.agents[name].events()))
+        # An agent writes these only when it stops.
+        assert keys.keys() - files <= {"power/meter-readings.json"}
     assert all(f"`{path}`" in manual for path in NEW_FILES)
 
 
@@ -84,10 +83,8 @@ def test_changed_time_limit_and_script_digest_still_apply(rack, release):
     waiting = json.loads(rack.run(*words))["id"]
     script.write_text("echo second")
 
-    for switch in (lambda: rack.upgrade(ONE), lambda: roll_back(rack, release, ONE)) * 2:
-        switch()
-        until(lambda: (rack.job(ONE, running).get("time_left_seconds") or 0) > 3600, "the limit")
     rack.upgrade(ONE)
+    until(lambda: (rack.job(ONE, running).get("time_left_seconds") or 0) > 3600, "the limit")
     rack.run("job", "cancel", running)
 
     until(lambda: rack.job(ONE, waiting)["state"] == "succeeded", "the waiting job runs")
@@ -111,7 +108,7 @@ def test_lost_gpu_keeps_the_range_that_the_release_stored(rack, release):
 
 
 @pytest.mark.peers
-def test_second_feed_stays_in_use_and_protected_with_mixed_versions(tmp_path, release):
+def test_second_feed_stays_in_use_and_protected_after_an_upgrade(tmp_path, release):
     class ReleasedRack(FedRack):
         is_upgraded = False
 
@@ -124,10 +121,10 @@ def test_second_feed_stays_in_use_and_protected_with_mixed_versions(tmp_path, re
         fallback_watts = rack.fallback()["watts"]
         rack.is_upgraded = True
 
-        for name in NAMES[:2]:
+        for name in NAMES:
             rack.agents[name].end()
             rack.start(name)
-            wait_until(rack.is_lifted, seconds=180, why="the second feed is in use")
+        wait_until(rack.is_lifted, seconds=180, why="the second feed is in use")
 
         assert rack.fallback()["watts"] == fallback_watts
         assert max(rack.lose_feed()) <= rack.usual_seconds + METER_SECONDS

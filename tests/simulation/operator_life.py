@@ -260,7 +260,7 @@ def nothing_relies_on_an_unsupported_agent():
     assert site.keyed("n1", "cluster freeze --rack r01 --reason test --wait 15s").exit_code == 0
     assert site.keyed("n1", "cluster unfreeze --wait 15s").exit_code == 0
 
-    site.life.servers["n2"].kill()
+    operations.destroy(site.life, "n2", "server")
     site.wait(30)
     site.sign("n1", "cluster recover n2 --powered-off")
     site.sign("n1", "power budget set r02 900W")

@@ -59,14 +59,13 @@ def test_a_profile_reaches_late_joiners_beside_a_released_agent(tmp_path, stack,
     wait_until(lambda: records(old) == records(first), seconds=60, why="the old agent's copy")
     late = join(THREE)
     wait_for_limits(late, 400, 400)
-    wait_until(lambda: states() == ["in-sync", "unsupported", "in-sync"], seconds=60, why="sync")
+    wait_until(lambda: states() == ["in-sync"] * 3, seconds=60, why="sync")
     plan = esnode(first, "plan", file, "--cluster")
-    assert "selects 4 of 4 GPUs on 2 nodes" in plan
-    assert f"{TWO} is not previewed (needs an upgrade)" in plan
+    assert "selects 6 of 6 GPUs on 3 nodes" in plan
     assert [line.split()[0] for line in plan.splitlines() if "limit power" in line].count(
         THREE
     ) == 2
-    assert esnode(first, "policy", "status", code=1).count("(2 GPUs)") == 2
+    assert esnode(first, "policy", "status").count("(2 GPUs)") == 3
 
     apply(late, policy(ALWAYS, "throttle_power", limit=500))
     assert "overridden by a local profile" in esnode(first, "policy", "status", code=1)

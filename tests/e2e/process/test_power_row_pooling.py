@@ -13,7 +13,6 @@ from simulations.power.site_operator import Domain, rack_domain
 from simulations.replay import demand_score, site
 from simulations.replay.site_file import SiteLayout
 from tests.benchmarks.pausing_jobs import serve_recorded_metrics
-from tests.compat.release import install
 from tests.support.harness.agents import wait_until
 from tests.support.harness.nvml_racks import NvmlRack
 
@@ -43,29 +42,14 @@ def write_trace(file):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("older", "gain_watts"),
-    [
-        pytest.param((), 10, id="current"),
-        pytest.param(("n5",), 10, id="0.6.0 in a third rack"),
-        # An older agent relays no pooled draws, so training only has about its tuned caps.
-        pytest.param(("n2", "n5"), -10, id="0.6.0 among the servers"),
-    ],
-)
-def test_training_uses_the_energy_of_another_racks_idle_servers(
-    tmp_path, tmp_path_factory, older, gain_watts
-):
+def test_training_uses_the_energy_of_another_racks_idle_servers(tmp_path):
     write_trace(tmp_path / "demand.csv")
     (tmp_path / "site.toml").write_text(SITE_FILE)
     with ExitStack() as stack:
         row = NvmlRack(tmp_path, stack, tmp_path / "demand.csv")
         for name in SERVERS:
             row.machines[name].environment |= serve_recorded_metrics(stack)
-        release = install(tmp_path_factory.mktemp("release"), "0.6.0") if older else None
-        for name in older:
-            row.machines[name].environment |= release.environment
         row.form({name: rack for rack, nodes in RACKS.items() for name in nodes})
-        assert all(release.is_running(row.agents[name]) for name in older)
         row.run("power", "site", "apply", str(tmp_path / "site.toml"), "--yes")
         wait_until(
             lambda: all(row.power(name)["gate"]["is_open"] for name in row.names),
@@ -88,4 +72,4 @@ def test_training_uses_the_energy_of_another_racks_idle_servers(
     # A fully busy rack at its equal part does no better than tuned caps.
     (tuned_watts, *_) = next(iter(demand_score.tuned_static_limits(trace, ROW_WATTS)))
     print(f"training: {training_watts:.0f} W, with fixed racks {tuned_watts:.0f} W")
-    assert training_watts > tuned_watts + gain_watts
+    assert training_watts > tuned_watts + 10

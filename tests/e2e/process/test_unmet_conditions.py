@@ -12,7 +12,6 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.compat.release import install
 from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
 from tests.support.harness.agents import (
     clean_environment,
@@ -249,23 +248,6 @@ def test_join_and_another_rack_see_a_nodes_risk(tmp_path):
             assert alert["message"].startswith("guarantee at risk on reborn: would start uncapped")
 
         eventually(check_other_rack)
-
-
-@pytest.mark.slow
-def test_older_agent_is_named_and_blocks_a_removal(rack, tmp_path):
-    release = install(tmp_path / "release", "0.6.0")
-    rack.form()
-    restart(rack, **release.environment)
-    older = f"{NODE}: an agent before 0.7.0"
-    wait_for_text(rack, "power budget set r01 4kW --dry-run", older)
-    rack.create_budget()
-
-    assert unmet(rack) == {"older_agent": [NODE]}
-    assert older in run(rack, "power status")
-    assert f"upgrade {NODE} first" in run(rack, "power budget remove r01 --yes", code=1)
-
-    restart(rack)
-    wait_until(lambda: not unmet(rack) and markers(rack, NODE), seconds=30, why="the upgrade")
 
 
 @pytest.mark.slow

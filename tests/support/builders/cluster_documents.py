@@ -206,6 +206,7 @@ def small_cluster() -> dict[str, Any]:
                     "budget_watts": UNKNOWN,
                     "cap_watts": quantity(14_000.0),
                     "draw_watts": quantity(9800.0, estimated=True, age=31.0),
+                    "total_draw_watts": quantity(9800.0, estimated=True, age=31.0),
                     "headroom_watts": quantity(4200.0, estimated=True),
                     "stranded_watts": UNKNOWN,
                 },

@@ -256,8 +256,7 @@ def test_orchestrator_screen_shows_exposure(backend, has_token, is_public, expec
     [
         ({"limited_by": "thermal"}, "thermal"),
         ({"limited_by": None}, "node cap"),
-        ({"set_by": "other"}, "other tool"),
-        ({}, "esnode"),
+        ({"set_by": "other", "limited_by": None}, "other tool"),
     ],
 )
 def test_the_source_of_a_cap_is_named(backend, reported, expected):

@@ -24,9 +24,9 @@ def test_removal_is_signed_once_and_not_in_a_dry_run(rack):
 
     assert "REMOVE BUDGET of rack:r01: 20,000 W" in run("budget remove r01 --dry-run").stdout
     assert not domain_config_of(agent).is_removed
-    assert run("budget remove r01").exit_code == 0
+    assert run("budget remove r01 --wait 0s").exit_code == 0
     count = len(agent.log().records)
-    assert "already removed" in run("budget remove r01").stdout
+    assert "already removed" in run("budget remove r01 --wait 0s").stdout
     assert (domain_config_of(agent).is_removed, len(agent.log().records)) == (True, count)
 
 
@@ -41,7 +41,7 @@ def test_removal_is_signed_once_and_not_in_a_dry_run(rack):
 )
 def test_invalid_commands_leave_a_removed_budget_removed(rack, line, code, text):
     run, agent = rack
-    run("budget remove r01")
+    run("budget remove r01 --wait 0s")
 
     result = run(line)
 
@@ -52,7 +52,7 @@ def test_invalid_commands_leave_a_removed_budget_removed(rack, line, code, text)
 def test_set_restores_a_removed_budget_with_its_slots(rack):
     run, agent = rack
     slots = domain_config_of(agent).slots
-    run("budget remove r01")
+    run("budget remove r01 --wait 0s")
     agent.answers["/v1/power"] = (200, power_document())
 
     result = run("budget set r01 12kW --wait 0s")

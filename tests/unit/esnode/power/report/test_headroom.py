@@ -9,6 +9,7 @@ from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
 from esnode.console.screens.power import _headroom_facts
 from esnode.power.report.headroom import describe_headroom, unclaimed_watts
 from tests.support.builders.cluster_known import node_id
+from tests.support.builders.power_documents import total_draw_of
 
 
 def report(demand_watts):
@@ -26,10 +27,11 @@ def domain(*draws, **more):
     node = {"is_static": False, "state": "enforcing", "floor_watts": 1310}
     slots = [node | {"draw_watts": one} for one in draws]
     slots.append({"is_static": True, "state": "static", "floor_watts": 200, "draw_watts": None})
-    return {
+    document = {
         "budget_watts": 4700, "margin_ratio": 0.03, "slots": slots, "stranded_watts": 0,
         "draw_watts": sum(one or 0 for one in draws), "metered_watts": None, **more,
     }  # fmt: skip
+    return document | {"total_draw": total_draw_of(document)}
 
 
 def test_surplus_is_not_usable_while_another_node_is_short():
