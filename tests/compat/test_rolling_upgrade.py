@@ -76,14 +76,9 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, release):
         counter, queued = jobs["counter"], jobs["queued"]
 
         upgrade_and_compare(rack, ONE, release)
-        if is_unsupported(release.version):  # such an agent gets no jobs
-            upgrade_and_compare(rack, TWO, release)
-            rack.migrate(counter, ONE, TWO)
-            rack.migrate(counter, TWO, ONE)
-        else:
-            rack.migrate(counter, ONE, TWO)  # new agent with an old supervisor, to an old agent
-            rack.migrate(counter, TWO, ONE)
-            upgrade_and_compare(rack, TWO, release)
+        rack.migrate(counter, ONE, TWO)  # new agent with an old supervisor, to an old agent
+        rack.migrate(counter, TWO, ONE)
+        upgrade_and_compare(rack, TWO, release)
         upgrade_and_compare(rack, THREE, release)
 
         assert "all done" in rack.run("job", "logs", jobs["finished"])
