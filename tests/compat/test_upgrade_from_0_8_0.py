@@ -85,8 +85,6 @@ def form(rack, release, *names):
     assert all(map(release.is_running, rack.agents.values()))
 
 
-
-
 def write_site(rack, text):
     (rack.folder / "site.toml").write_text(text)
     eventually(lambda: rack.run("power", "site", "plan", "site.toml"))

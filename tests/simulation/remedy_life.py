@@ -243,7 +243,9 @@ def cluster_revoke():
     refusal = site.sign("n1", "cluster operator remove unknown", 2).output
     serial = re.search(r"ops\s+\((\w+)\)", refusal)[1]
     type_in(site, printed_command(refusal, "cluster revoke").replace("SERIAL", serial))
-    attempt = site.run("n1", f"power budget set r01 950W --yes --operator-dir {life.key_folder('ops')}")
+    attempt = site.run(
+        "n1", f"power budget set r01 950W --yes --operator-dir {life.key_folder('ops')}"
+    )
     assert attempt.exit_code != 0
     assert "revoked" in attempt.output
 

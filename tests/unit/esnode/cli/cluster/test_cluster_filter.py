@@ -122,7 +122,11 @@ def test_the_exit_code_follows_the_cluster_or_what_is_listed(
         pytest.param("overcap", {"racks": [rack("r01", "alive")]}, 0, id="under-the-cap"),
         pytest.param(
             "overcap",
-            {"racks": [rack("r01", power={"draw_watts": given(15e3), "cap_watts": given(14e3)})]},
+            {
+                "racks": [
+                    rack("r01", power={"total_draw_watts": given(15e3), "cap_watts": given(14e3)})
+                ]
+            },
             1,
             id="over-the-cap",
         ),
@@ -132,7 +136,10 @@ def test_the_exit_code_follows_the_cluster_or_what_is_listed(
                 "racks": [
                     rack(
                         "r01",
-                        power={"draw_watts": given(9e3), "cap_watts": given(3e3, estimated=True)},
+                        power={
+                            "total_draw_watts": given(9e3),
+                            "cap_watts": given(3e3, estimated=True),
+                        },
                     )
                 ]
             },
@@ -140,7 +147,10 @@ def test_the_exit_code_follows_the_cluster_or_what_is_listed(
             id="over-the-caps-of-a-part",
         ),
         pytest.param(
-            "overcap", {"racks": [rack("r01", power={"draw_watts": given(15e3)})]}, 0, id="no-cap"
+            "overcap",
+            {"racks": [rack("r01", power={"total_draw_watts": given(15e3)})]},
+            0,
+            id="no-cap",
         ),
         pytest.param(
             "stale", {"nodes": [node("a", power={"draw_watts": given(1.0, age=60.0)})]}, 1, id="old"

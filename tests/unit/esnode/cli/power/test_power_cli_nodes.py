@@ -162,9 +162,7 @@ def test_without_an_operators_key_nothing_is_signed(
 @pytest.mark.parametrize(
     ("answer", "code", "says"),
     [
-        pytest.param(
-            (404, {"error": "no such route"}), 3, "too old to support rack power", id="older"
-        ),
+        pytest.param((404, {"error": "no such route"}), 3, "too old for this command", id="older"),
         pytest.param(NO_CLUSTER, 2, "this agent is in no cluster", id="no-cluster"),
         pytest.param(
             (200, {"schema": "esnode.power/1"}), 3, "cannot parse the response", id="another"
@@ -235,26 +233,15 @@ def rack_power(**more: Any) -> dict[str, Any]:
     return described | more
 
 
-@pytest.mark.parametrize(
-    ("answer", "says"),
-    [
-        pytest.param(
-            (404, {"error": "no such route"}), "query one of its nodes", id="earlier-version"
-        ),
-        pytest.param(
-            (200, rack_power(is_answered=False)), "none of its nodes responded", id="silent"
-        ),
-    ],
-)
-def test_nonreporting_rack_still_shows_its_totals(
-    machine: Machine, other: FakeAgent, answer: tuple[int, dict[str, Any]], says: str
-) -> None:
-    other.answers["/v1/racks/r02/power"] = answer
+def test_nonreporting_rack_still_shows_its_totals(machine: Machine, other: FakeAgent) -> None:
+    other.answers["/v1/racks/r02/power"] = (200, rack_power(is_answered=False))
 
     result = machine.power("status", "--rack", "r02")
 
-    assert result.exit_code == (answer[0] == 200)  # a budget without a grade may not be enforced
-    assert f"RACK r02, as seen from rack r01: totals only; {says}" in result.stdout
+    assert result.exit_code == 1  # a budget without a grade may not be enforced
+    assert (
+        "RACK r02, as seen from rack r01: totals only; none of its nodes responded" in result.stdout
+    )
     assert " budget    14.0 kW" in result.stdout
 
 

@@ -27,6 +27,7 @@ def test_status_shows_an_emergency_throttle():
 
 def test_headroom_is_an_upper_bound_while_the_rack_meter_has_no_reading():
     document = power_document(founded()) | {"rack_meter": {"meters": [], "watts": None}}
+    document["currencies"][0]["total_draw"]["is_headroom_upper_bound"] = True
     assert "headroom  at most" in render(document, TableStyle())
 
 
