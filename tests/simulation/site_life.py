@@ -382,7 +382,7 @@ def upgrade(site):
     write(1600, 3400)
     assert "r02 stays fixed" in site.apply()
     site.keep({ROW_A: 3400, ("r02",): 1600})
-    assert list(site.tree("row-a")) == ["row:a", "rack:r01", "rack:r02"]
+    site.until(lambda: list(site.tree("row-a")) == ["row:a", "rack:r01", "rack:r02"])
     assert len(site.run("n4", "power status --json").document["currencies"]) == 1
     site.check_export()
     assert "static load of 1,600 W" in site.sign("n1", "power budget set r02 2kW", 1).output

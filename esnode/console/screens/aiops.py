@@ -76,8 +76,6 @@ _FAULTS = (
 
 
 def _why_off(status: NodeStatus) -> str:
-    if "rca_events" not in status:
-        return "This agent is too old to report this; upgrade it."
     return "AIOps is off (enable_aiops = false)." if status["rca_events"] is None else ""
 
 

@@ -34,7 +34,7 @@ from esnode.power.admin._fallback import absence_note, fallback_notes, maxima_of
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import _fallback_ceiling, within_cut
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
-from esnode.power.admin.nested_domains import domains_above, racks_in
+from esnode.power.admin.nested_domains import domains_above, fixed_slot, racks_in
 from esnode.power.admin.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import (
     Action,
@@ -74,7 +74,7 @@ from esnode.sdk._power.members import plan_join
 from esnode.sdk._power.release import check_release
 from esnode.sdk._power.site_wiring import plan_site_wiring, within_signed_ratings
 from esnode.sdk._power.slot_lock import has_joined
-from esnode.sdk._power.slots import plan_slot
+from esnode.sdk._power.slots import plan_layout, plan_slot
 
 _PRUNING = "--prune"
 _NO_BUDGET = Budget(WATTS_MAX, None)
@@ -260,8 +260,12 @@ def _plan_step(
     key = change.domain_id
     name = domain_argument(change.domain_id)
     if change.action is Action.FIXED_RACK:
-        _check_fixed_rack(context, *change.load)
-    if change.action in (Action.STATIC_LOAD, Action.FIXED_RACK):
+        # Unlike `plan_slot`, this works beside an unsupported agent, so that a cut can finish.
+        load, watts = change.load
+        _check_fixed_rack(context, load, watts)
+        slots = (fixed_slot(domain_argument(load), watts),)
+        return plan_layout(session, context, ChangePrepared(domain_id=key, slots=slots))
+    if change.action is Action.STATIC_LOAD:
         return plan_slot(session, name, *change.load, is_static=True, node=None, exists=None)
     if change.action is Action.FLOOR:
         return plan_slot(session, name, *change.load, is_static=False, node=None, exists=True)
@@ -403,6 +407,9 @@ def _is_cut(context: PowerContext, change: SiteChange) -> bool:
         return not is_raised(_fallback_in(context, change.domain_id), change.fallback)
     if change.action is Action.FIXED_RACK:  # this follows the rack's budget, which is checked
         return True
+    if change.action is Action.DIVIDE and change.before and change.after:
+        has_same_parts = set(change.parts) == set(context.divided_domains[change.domain_id].parts)
+        return has_same_parts and change.after.at_most(change.before) == change.after
     return change.action is Action.LOWER
 
 

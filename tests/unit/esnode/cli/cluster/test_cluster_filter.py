@@ -124,7 +124,14 @@ def test_the_exit_code_follows_the_cluster_or_what_is_listed(
             "overcap",
             {
                 "racks": [
-                    rack("r01", power={"total_draw_watts": given(15e3), "cap_watts": given(14e3)})
+                    rack(
+                        "r01",
+                        power={
+                            "draw_watts": given(15e3),
+                            "total_draw_watts": given(15e3),
+                            "cap_watts": given(14e3),
+                        },
+                    )
                 ]
             },
             1,
@@ -148,7 +155,11 @@ def test_the_exit_code_follows_the_cluster_or_what_is_listed(
         ),
         pytest.param(
             "overcap",
-            {"racks": [rack("r01", power={"total_draw_watts": given(15e3)})]},
+            {
+                "racks": [
+                    rack("r01", power={"draw_watts": given(15e3), "total_draw_watts": given(15e3)})
+                ]
+            },
             0,
             id="no-cap",
         ),
