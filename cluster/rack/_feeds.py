@@ -59,7 +59,7 @@ class FeedReading(NamedTuple):
     """None unless the reading is fresh."""
     age_seconds: float
     interval_seconds: float | None
-    """None if only agents before 0.5.0 read the meter."""
+    """None if no reader reports it."""
     reader_count: int
 
 

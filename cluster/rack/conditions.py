@@ -328,7 +328,7 @@ class Condition:
     """A GPU's UUID, a controller, a device or a job; empty for the whole node."""
     message: str = ""
     cause: str = field(default="", repr=False)
-    """The end of the message, for views that word the rest themselves. Empty from older agents."""
+    """The end of the message, for views that word the rest themselves."""
     ignore_entries: tuple[str, ...] = field(default=(), repr=False)
     """The entries of `ignore_conditions` that end the alarm, if not its kind and subject."""
     ignore_line: str = field(default="", repr=False)
@@ -347,7 +347,7 @@ class Condition:
 
     @property
     def flag(self) -> str:
-        """The short form, which is all that agents before 0.3.0 send and read."""
+        """The short form, which is gossiped even if the whole condition does not fit."""
         return f"{self.kind}:{self.subject}" if self.kind in _CONTROLLER_KINDS else self.kind
 
     @property

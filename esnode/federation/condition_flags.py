@@ -1,4 +1,4 @@
-"""Converts between node conditions and their flags, which are all that older agents gossip.
+"""Converts between node conditions and their flags, which always fit into gossip.
 
 A controller's flag has the form `KIND:CONTROLLER`.
 """
@@ -41,7 +41,7 @@ def condition_of_flag(flag: str) -> Condition:
 def conditions_of(state: NodeState) -> list[Condition]:
     """Return a node's conditions, most severe first.
 
-    Flags stand in for conditions that did not fit, or that an older agent does not send.
+    Flags stand in for conditions that did not fit.
     """
     listed = {condition.flag for condition in state.conditions}
     flags = [flag for flag in state.flags if flag not in listed]

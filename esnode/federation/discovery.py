@@ -44,7 +44,7 @@ class ScrapeTargets:
     def describe(self, snapshot: ClusterSnapshot) -> list[ScrapeTarget]:
         """Return one target group per member. Failed members stay, so that `up` becomes 0."""
         own = snapshot.own_state.metrics_endpoint or _DEFAULT
-        # For older agents, and for members that failed before this agent started.
+        # For members that failed before this agent started.
         assumed = MetricsEndpoint(port=own.port, is_tls=own.is_tls)
         targets = [
             _Target(snapshot.own.rack, snapshot.own.name, MemberState.ALIVE, snapshot.address, own)

@@ -35,7 +35,6 @@ def generator() -> ModuleType:
     "name",
     [
         "architecture.md",
-        "compatibility.md",
         "configuration.md",
         "metrics.md",
         "../tests/reported-faults.md",

@@ -75,7 +75,7 @@ def _from_summary(state: RackState, age_seconds: float, config: DomainConfig) ->
         return round(nodes.value) + static_watts
 
     caps_watts = total(state.power_cap_watts)
-    # The rack may not have its latest budget, and older agents do not grade by their caps.
+    # The rack may not have its latest budget, and unsupported agents may not grade by their caps.
     graded_watts = state.power.peak_watts or state.power.budget_watts or 0
     grade = "C" if (caps_watts or graded_watts) > config.limit_watts else state.power.grade
     if age_seconds > _FRESH_SECONDS:
