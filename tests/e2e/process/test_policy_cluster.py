@@ -76,7 +76,7 @@ def test_a_profile_reaches_late_joiners_beside_a_released_agent(tmp_path, stack,
     wait_for_limits(late, 400, 400)
     esnode(late, "cluster", "leave", "--yes")
     wait_for_limits(late, 700, 700)
-    wait_for_limits(old, 700, 700)
+    wait_for_limits(old, 400, 400)
 
 
 @pytest.mark.slow
