@@ -18,7 +18,8 @@ import httpx
 
 from cluster.base import system
 from cluster.base.structs import dataclass
-from esnode.config.values import BadValue, parse_url, without_credentials
+from esnode.config.values import parse_url, without_credentials
+from esnode.inputs.errors import BadValue
 from esnode.runtime._socket_access import why_denied
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.gate_socket import read_gate_reason

@@ -23,7 +23,7 @@ from cluster.base._members import MemberState
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import HighWaterMark, MemberChanged
-from cluster.gossip.member_identity import MemberIdentity as MemberIdentity
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.gossip.messages import NEVER, Address, MemberRecord, Statement, Version
 from cluster.gossip.sampling import IndexedNodeSet
 from cluster.gossip.settings import GossipSettings

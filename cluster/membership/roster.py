@@ -21,7 +21,7 @@ from typing import NamedTuple
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.signatures import CachingVerifier, Signer, Verifier
 from cluster.base.structs import dataclass
-from cluster.gossip.members import MemberIdentity
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.identity.admission import AdmissionRecord, SignedAdmission, sign_admissions
 from cluster.identity.admission_rules import AdmissionResults, evaluate_admissions
 from cluster.identity.batch_admission import (

@@ -2,7 +2,7 @@
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.members import MemberIdentity
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.operator_records import SignedRecord
 from cluster.membership.records import MembershipRecord

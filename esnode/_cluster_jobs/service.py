@@ -33,9 +33,10 @@ from esnode.migration._transfer.job_wire import explain_refusal
 from esnode.migration._transfer.outbound import OutboundMigration
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.migration._transfer.replacement import Replacer
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.readings.schemas._migrations import SchedulerMigration
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._process.hung_folders import waiting_for_folders
 from esnode.workloads.dependencies import JobRefused
 
@@ -170,7 +171,7 @@ class MigrationService:
             yield from self._free_gpus.conditions()
         if reason := drain_reason_of(self.peers):
             if (
-                self.outbound.work.job_table.held(*HELD, Phase.HANDED)
+                self.outbound.work.job_table.held(*OWNED_PHASES, Phase.HANDED)
                 or self.is_used_by_scheduler()
                 or any(job.gpu_uuids for job in self.listing.running_jobs())
             ):

@@ -13,8 +13,8 @@ from cluster.rack.migration.messages import printable
 from cluster.rack.model import JobCounts
 from esnode._cluster_jobs.service import MigrationService
 from esnode.metrics.model import JobStats
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.workloads._inventory.workloads import Workload
-from esnode.workloads._model.job import HELD, Phase
 from esnode.workloads.manager import WorkloadManager
 
 STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)
@@ -27,7 +27,7 @@ def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCo
     migrating_jobs = moves.outbound.why_held_back()
     unanswered = moves.outbound.unanswered
     running = migrating = held = queued = 0
-    for job in workloads.job_table.held(*HELD, Phase.HANDED):
+    for job in workloads.job_table.held(*OWNED_PHASES, Phase.HANDED):
         if job.id in unanswered:
             held += 1
         elif job.phase is Phase.HANDED or job.id in migrating_jobs:

@@ -13,9 +13,9 @@ from esnode.display._job_causes import CLOCK_CAUSES, limit_source_text, unused_g
 from esnode.display._power_cause import cause_remedy, cause_text
 from esnode.display._training import is_stalled, rate_text
 from esnode.display.cluster_text import Units, percent
-from esnode.display.jobs import _POWER, LIVE_STATES
+from esnode.display.jobs import _POWER
 from esnode.readings._clock_causes import HARDWARE_CAUSES
-from esnode.readings._job_states import JobState
+from esnode.readings._job_states import LIVE_JOB_STATES, JobState
 from esnode.readings.schemas._jobs import ClusterJob
 from esnode.readings.schemas._verdict import VerdictCause
 
@@ -79,6 +79,6 @@ def by_attention(jobs: Sequence[ClusterJob]) -> list[ClusterJob]:
 
     def rank(job: ClusterJob) -> tuple[bool, float, bool]:
         has_warning = any(level == "warning" for level, _ in findings(job))
-        return not has_warning, -slowdown_ratio(job), job["state"] not in LIVE_STATES
+        return not has_warning, -slowdown_ratio(job), job["state"] not in LIVE_JOB_STATES
 
     return sorted(jobs, key=rank)

@@ -23,10 +23,7 @@ from esnode.accounting.usage import (
     UsageRow,
 )
 from esnode.readings.schemas._forecast import BudgetEffect
-from esnode.readings.schemas._report import ReportFigures as ReportFigures
-from esnode.readings.schemas._report import ReportNode as ReportNode
-from esnode.readings.schemas._report import ReportRow as ReportRow
-from esnode.readings.schemas._report import UsageReport
+from esnode.readings.schemas._report import ReportFigures, ReportNode, ReportRow, UsageReport
 from esnode.runtime.times import optional_utc_text, utc_text
 
 _SCHEMA = "esnode.report/1"

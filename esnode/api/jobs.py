@@ -18,8 +18,7 @@ from functools import partial
 import trio
 
 from esnode.api import _job_changes, _job_files
-from esnode.api._access.requests import AUTHORIZED_AS as AUTHORIZED_AS
-from esnode.api._access.requests import set_subject
+from esnode.api._access.requests import AUTHORIZED_AS, set_subject
 from esnode.api.control_socket import Caller
 from esnode.api.request_body import BadRequest, json_body, required_string
 from esnode.api.responses import error_response, json_response

@@ -8,12 +8,12 @@ from esnode.api.jobs import job_id_of_key, owner_of, request_caller
 from esnode.api.request_body import BadRequest, json_body
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
+from esnode.readings._job_states import Phase
 from esnode.readings.schemas._orchestrator import (
     DeviceRegistration,
     OrchestratorStatus,
     TaskAssignment,
 )
-from esnode.workloads._model.job import Phase
 from esnode.workloads.legacy_tasks import (
     TaskRefused,
     document_of_device,

@@ -9,13 +9,15 @@ import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.groups import CommandGroup
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import with_since
-from esnode.cli.shared.text import UNKNOWN, duration, echo, fitted, number, sanitize_document, table
+from esnode.cli.shared.text import echo, fitted
 from esnode.display.events import cause_text
+from esnode.display.text import UNKNOWN, duration, number, sanitize_document, table
 from esnode.readings._routes.node import AIOPS
 from esnode.readings.schemas._aiops import AiopsResults, NodeIncident, NodeRisk
 from esnode.runtime.times import utc_text
+from esnode.sdk._base.errors import parsing_response
 from esnode.workloads._model.references import refers_to
 
 if TYPE_CHECKING:

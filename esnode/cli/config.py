@@ -15,7 +15,7 @@ from cluster.base import system
 from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail, socket_option
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.remote import require_local, require_local_option
-from esnode.cli.shared.text import echo, fitted, table
+from esnode.cli.shared.text import echo, fitted
 from esnode.config.keys import KEYS
 from esnode.config.load import (
     FILE_NAME,
@@ -33,6 +33,7 @@ from esnode.config.load import (
 from esnode.config.metric_sets import SETS
 from esnode.config.schema import Key
 from esnode.config.values import MASK, Address, format_duration, without_credentials
+from esnode.display.text import table
 
 VALUE_COLUMNS = 26
 """Enough for nearly all values; with the longest key and a source it makes 80 columns."""

@@ -18,8 +18,9 @@ from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import control_endpoint, exits_on_error, state_folder
 from esnode.cli.shared.options import with_socket as with_socket_option
 from esnode.cli.shared.remote import is_remote
-from esnode.cli.shared.text import echo, fitted, sanitize_document
+from esnode.cli.shared.text import echo, fitted
 from esnode.display.gpu_names import named_gpus
+from esnode.display.text import sanitize_document
 from esnode.readings._routes.control import (
     CONTROL_STATUS,
     PAUSE_CONTROL,

@@ -29,10 +29,11 @@ from esnode.cli.shared.context import (
     wants_color,
 )
 from esnode.cli.shared.remote import require_local
-from esnode.cli.shared.text import echo, echo_colored, fitted, one_line, table
+from esnode.cli.shared.text import echo, echo_colored, fitted
 from esnode.config import Config, ConfigError, simulated_hardware_file
 from esnode.config.load import agent_folder
 from esnode.connection import AgentNotFound
+from esnode.display.text import one_line, table
 from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings._routes.power import NODE_POWER
 from esnode.readings.host import Absence

@@ -17,11 +17,10 @@ from esnode.cli.shared.options import (
     control_endpoint,
     exits_on_error,
     note,
-    parsing_response,
     query_endpoint,
     with_socket,
 )
-from esnode.cli.shared.text import echo, one_line, terminal_width
+from esnode.cli.shared.text import echo, terminal_width
 from esnode.cli.watch import refresh
 from esnode.display import fields
 from esnode.display._free_gpus import availability_lines
@@ -30,6 +29,7 @@ from esnode.display.filter import parse_filter, parse_order, sort_rows
 from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
 from esnode.display.jobs import _speed_notes, job_state, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.display.text import one_line
 from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import shortened_list
 from esnode.readings._job_states import FAILED_GPU_STATES, GpuAvailability, JobState
@@ -39,6 +39,7 @@ from esnode.readings._routes.node import STATUS
 from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, NodeJobList
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.schemas.status import NodeStatus
+from esnode.sdk._base.errors import parsing_response
 from esnode.sdk._base.nodes import shown_node_name
 from esnode.sdk._work.jobs import fetch_cluster_jobs
 

@@ -6,8 +6,8 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from esnode.cli.shared.text import wrapped
 from esnode.cli.status import render
+from esnode.display.text import wrapped
 from esnode.runtime.log import LossyStream
 
 

@@ -15,10 +15,11 @@ from esnode.cli.shared.context import EXIT_DEGRADED, client_config, wants_color
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import Command, folder_of_agent
-from esnode.cli.shared.text import echo, echo_colored, one_line, terminal_width
+from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.display.cluster_text import colored, plain
 from esnode.display.node_overview import REFRESH_SECONDS, TABLES
 from esnode.display.table import TableStyle, lay_out
+from esnode.display.text import one_line
 from esnode.readings.schemas._overview import NodeOverview
 from esnode.runtime.clock import monotonic_seconds
 

@@ -9,7 +9,7 @@ import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.html_output import with_html, write_html
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, fitted, progress_line
 from esnode.display._usage import (
@@ -24,6 +24,7 @@ from esnode.display.text import one_line, table
 from esnode.readings._routes.control import REPORT
 from esnode.readings.schemas._report import UsageReport
 from esnode.runtime.clock import unix_seconds
+from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
     from esnode.accounting.report import Report

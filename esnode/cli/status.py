@@ -9,19 +9,10 @@ import click
 
 from esnode.cli._ignored_conditions import ignore_advice, ignored_entries, ignored_gpus
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
-from esnode.cli.shared.text import (
-    UNKNOWN,
-    duration,
-    echo,
-    echo_colored,
-    fitted,
-    number,
-    sanitize_document,
-    size,
-    table,
-)
+from esnode.cli.shared.text import echo, echo_colored, fitted
 from esnode.display._verdict import verdict_lines
 from esnode.display.cluster_text import colored, plain
+from esnode.display.text import UNKNOWN, duration, number, sanitize_document, size, table
 
 if TYPE_CHECKING:
     from esnode.readings.schemas.status import NodeStatus

@@ -7,7 +7,8 @@ import re
 import click
 
 from esnode.api.status.events import XID_SCHEMA, describe_meaning
-from esnode.cli.shared.text import echo, fitted, table
+from esnode.cli.shared.text import echo, fitted
+from esnode.display.text import table
 from esnode.telemetry.events.nvlink import CODES, explain_link
 from esnode.telemetry.events.remedies import EventExplanation
 from esnode.telemetry.events.sxids import explain_sxid

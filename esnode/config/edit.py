@@ -16,8 +16,9 @@ from esnode.config.keys import KEYS
 from esnode.config.load import SYSTEM_FILE, ConfigError, load, unknown_key
 from esnode.config.schema import Key
 from esnode.config.sockets import check_socket_url, is_remote_socket
-from esnode.config.values import Address, BadValue, without_credentials
+from esnode.config.values import Address, without_credentials
 from esnode.inputs.documents import parse_toml
+from esnode.inputs.errors import BadValue
 from esnode.inputs.files import read_file
 
 

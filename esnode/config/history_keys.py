@@ -8,6 +8,7 @@ from cluster.base.structs import base_dataclass
 from esnode.config import values
 from esnode.config.meter_keys import MeterKeys
 from esnode.config.schema import BOOLEAN, OPTIONAL_TEXT, PATH, POSITIVE, key
+from esnode.inputs.errors import BadValue
 
 _SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 
@@ -17,7 +18,7 @@ def _parse_api_url(value: object) -> str:
     if text.lower() in ("auto", "none"):
         return text.lower()
     if not text.startswith("https://") or "@" in text:
-        raise values.BadValue("must be auto, none, or a URL such as https://HOST:6443")
+        raise BadValue("must be auto, none, or a URL such as https://HOST:6443")
     return values.parse_url(text)
 
 

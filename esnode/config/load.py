@@ -17,9 +17,9 @@ from cluster.base.structs import dataclass, replace
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.schema import Key, Parser
-from esnode.config.values import BadValue, without_credentials
+from esnode.config.values import without_credentials
 from esnode.inputs.documents import BadSyntax, parse_toml
-from esnode.inputs.errors import ERRORS_MAX, BadDocument, first_errors, shortened
+from esnode.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_errors, shortened
 from esnode.inputs.files import read_file
 
 FILE_NAME = "esnode.toml"

@@ -11,6 +11,7 @@ from cluster.base.structs import base_dataclass
 from esnode.config import values
 from esnode.config.history_keys import HistoryKeys
 from esnode.config.schema import BOOLEAN, COUNT, INTERVAL, MODE, RATIO, key
+from esnode.inputs.errors import BadValue
 
 CLASS_KINDS = {"slurm": ("qos", "partition"), "kubernetes": ("priorityclass", "namespace")}
 
@@ -18,7 +19,7 @@ CLASS_KINDS = {"slurm": ("qos", "partition"), "kubernetes": ("priorityclass", "n
 def _parse_job_class(value: object) -> str:
     kind, _, name = (part.strip() for part in values.parse_text(value).partition(":"))
     if not name or not any(kind.lower() in kinds for kinds in CLASS_KINDS.values()):
-        raise values.BadValue(
+        raise BadValue(
             "must name jobs as qos:NAME, partition:NAME, priorityclass:NAME or namespace:NAME"
         )
     # Slurm ignores the case of a QOS, but not of a partition.
@@ -35,7 +36,7 @@ def _parse_priorities(value: object) -> tuple[tuple[str, str], ...]:
 def _parse_node_name(value: object) -> str | None:
     name = values.parse_optional_text(value)
     if name and (name.upper() == "ALL" or not re.fullmatch(r"\w[\w.-]*", name, re.ASCII)):
-        raise values.BadValue("must be the name of one node, not a host list")
+        raise BadValue("must be the name of one node, not a host list")
     return name
 
 

@@ -13,8 +13,7 @@ from urllib.parse import urlsplit
 
 from esnode.inputs import quantities
 from esnode.inputs.documents import unique_keys
-from esnode.inputs.errors import BadDocument, shortened
-from esnode.inputs.errors import BadValue as BadValue
+from esnode.inputs.errors import BadDocument, BadValue, shortened
 
 MINIMUM_INTERVAL_SECONDS = 0.1
 """Shorter intervals are usually mistakes (an exporter read ``3`` as 3 ms and used 131 % of a core:

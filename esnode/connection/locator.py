@@ -21,9 +21,9 @@ from esnode.config.load import (
     state_directory,
 )
 from esnode.config.sockets import check_socket_url, is_remote_socket
-from esnode.config.values import BadValue
 from esnode.connection.errors import AgentNotFound, InvalidTarget
 from esnode.connection.relay_client import ConnectPolicy
+from esnode.inputs.errors import BadValue
 
 
 @contextmanager

@@ -28,8 +28,9 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
+from esnode.readings._job_states import Phase
 from esnode.runtime._beat import next_snapshot
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import StopPurpose
 from esnode.workloads._process.process_checks import why_job_protected
 from esnode.workloads.dependencies import JobRefused

@@ -20,8 +20,9 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._placement.decisions import JobActionPermit, PreemptionRequest
 from esnode.workloads._placement.preemption import shown

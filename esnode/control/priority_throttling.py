@@ -22,8 +22,9 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
+from esnode.readings._job_states import Phase
 from esnode.runtime._beat import next_snapshot
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._placement.preemption import shown
 from esnode.workloads._process.weights import CpuWeight, read_cpu_weight, read_weight, set_weight
 from esnode.workloads.manager import WorkloadManager

@@ -18,7 +18,6 @@ from esnode.display.text import duration
 from esnode.readings._job_states import LIVE_JOB_STATES, JobState
 from esnode.readings.schemas._jobs import AnyJob, JobListSource, JobSummary, ListedJobRow
 
-LIVE_STATES = LIVE_JOB_STATES
 SHORT = 8
 """Characters shown of a job's id."""
 
@@ -44,7 +43,7 @@ def _format_state(job: JobSummary, template: str) -> str:
 
 
 def _age_origin(job: AnyJob) -> object:
-    is_started = job["state"] in LIVE_STATES or job.get("scheduler")
+    is_started = job["state"] in LIVE_JOB_STATES or job.get("scheduler")
     return job["started_at"] if is_started else job["submitted_at"]
 
 

@@ -43,9 +43,6 @@ from esnode.federation._rack_reader import (
     RackReader,
     request_reports,
 )
-from esnode.federation._rack_reader import DETAIL_SECONDS as DETAIL_SECONDS
-from esnode.federation._rack_reader import REPORTS_PER_MEMBER as REPORTS_PER_MEMBER
-from esnode.federation._rack_reader import TRIES as TRIES
 from esnode.federation._tcp_probe import TcpProbe
 from esnode.federation.discovery import ScrapeTargets
 from esnode.federation.freeze_status import describe_freeze
@@ -62,7 +59,7 @@ from esnode.federation.status import (
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power._wiring.ids import rack_tag_in
 from esnode.power._wiring.signed import NO_WIRING, SignedWiring, signed_wiring
-from esnode.power.report.status_rack import slots_of
+from esnode.power.report._domain.members import slots_of
 from esnode.power.report.status_remote import SCHEMA as POWER_SCHEMA
 from esnode.power.report.status_remote import (
     RemoteNodeReport,

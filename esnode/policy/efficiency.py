@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from esnode.policy.optimizer import PowerOptimizer, Session
+from esnode.readings._job_states import Phase
 from esnode.readings.schemas._policies import (
     EfficiencyFigure,
     EfficiencyStatus,
@@ -12,7 +13,6 @@ from esnode.readings.schemas._policies import (
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.metering import JobUsage, UsageAccumulator
 from esnode.workloads._inventory.workloads import Workload, own_workload
-from esnode.workloads._model.job import Phase
 from esnode.workloads.manager import WorkloadManager
 
 ENDED_JOBS_MAX = 20

@@ -15,8 +15,9 @@ from esnode.policy.model import (
     ThrottlePower,
 )
 from esnode.policy.store import Source
-from esnode.policy.throughput import NO_SIGNAL, work_total
+from esnode.policy.throughput import NO_SIGNAL
 from esnode.readings.schemas._policies import PolicyPlan, PolicyVerdict, ProfileDifference
+from esnode.workloads._inventory.pace_tracker import work_total
 
 
 def plan_document(engine: PolicyEngine, profile: Profile, source: Source) -> PolicyPlan:

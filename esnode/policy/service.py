@@ -16,8 +16,8 @@ from cluster.rack.conditions import Condition
 from esnode.federation.profile_records import KIND
 from esnode.metrics.model import PolicyStats
 from esnode.policy.dependencies import PLAN_RPC, STATUS_RPC, PolicyDependencies, PolicyRefused
+from esnode.readings._job_states import Phase
 from esnode.readings.snapshot import Snapshot
-from esnode.workloads._model.job import Phase
 
 if TYPE_CHECKING:
     from esnode.policy.engine import PolicyEngine

@@ -18,6 +18,7 @@ from esnode.inputs.reserve import AUTO, Reserve
 from esnode.policy.serving_plan import _short_hold_gpus, plan_reserves, server_gpus
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
+from esnode.readings._job_states import LIVE_PHASES
 from esnode.readings.snapshot import AppState, Snapshot
 from esnode.schedulers.model import SchedulerError
 from esnode.workloads._inventory.workloads import (
@@ -25,7 +26,6 @@ from esnode.workloads._inventory.workloads import (
     own_workload,
     with_endpoints,
 )
-from esnode.workloads._model.job import LIVE
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ class ServingReserves:
     def _workloads(self, snapshot: Snapshot, servers: "Sequence[AppReading]") -> list[Workload]:
         """Match the node's workloads with the servers, which include briefly silent ones."""
         # A server in a job without GPUs must not be taken for another workload's.
-        jobs = [job for job in self._jobs.job_table.held(*LIVE) if not job.gpus]
+        jobs = [job for job in self._jobs.job_table.held(*LIVE_PHASES) if not job.gpus]
         without_gpus = [own_workload(job, snapshot) for job in jobs]
         workloads = [*self._jobs.inventory.workloads(snapshot), *without_gpus]
         return [workload for workload in with_endpoints(workloads, servers) if workload.gpus]

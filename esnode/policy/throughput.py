@@ -10,8 +10,7 @@ from cluster.base.structs import dataclass
 from esnode.policy.search import Measurement
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import Snapshot
-from esnode.workloads._inventory.pace_tracker import scraped_at_seconds
-from esnode.workloads._inventory.pace_tracker import work_total as work_total
+from esnode.workloads._inventory.pace_tracker import scraped_at_seconds, work_total
 from esnode.workloads._inventory.workloads import Workload
 
 UNITS_MIN = 100

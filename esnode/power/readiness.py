@@ -8,10 +8,10 @@ work may start. The agent's readiness probe and its Kubernetes taint use the sam
 from esnode.power.admin.gate_check import _decide_gate, _GateFacts
 from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
-from esnode.power.report._domain.members import report_of
+from esnode.power.report._domain.enforcement import grade
+from esnode.power.report._domain.members import report_of, scoped_to
 from esnode.power.report._domain.slots import slot_state
 from esnode.power.report.status import PowerStatus
-from esnode.power.report.status_rack import grade, scoped_to
 from esnode.power.view import power_status_of
 
 

@@ -14,10 +14,11 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.metrics.model import RackPowerStats, Sample
 from esnode.power.controller import PowerController
+from esnode.power.report._domain.unused_watts import stranded_watts
 from esnode.power.report._observed import is_only_observed
 from esnode.power.report.guarantee import Guarantee
 from esnode.power.report.status import PowerStatus
-from esnode.power.report.status_rack import describe_domain, stranded_watts
+from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
 from esnode.readings.schemas.limits import LimitDocument
 from esnode.readings.schemas.power import DomainStatus

@@ -24,19 +24,14 @@ from esnode.power._unmet.kinds import TRAITS
 from esnode.power._wiring.signed import NO_WIRING, signed_wiring
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.report._domain.enforcement import domain_conditions
-from esnode.power.report._draw import domain_draw, is_fresh
+from esnode.power.report._domain.enforcement import domain_conditions, grade
+from esnode.power.report._domain.members import scoped_to
+from esnode.power.report._domain.unused_watts import stranded_watts
+from esnode.power.report._draw import FRESH_SECONDS, domain_draw, is_fresh
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
 from esnode.power.report._observed import is_only_observed
 from esnode.power.report.status import DeviceFact, PeerPowerReport, PowerStatus
-from esnode.power.report.status_rack import (
-    FRESH_SECONDS,
-    _draw_of,
-    describe_domain,
-    grade,
-    scoped_to,
-    stranded_watts,
-)
+from esnode.power.report.status_rack import _draw_of, describe_domain
 from esnode.power.report.status_remote import RemoteNodeReport, describe_nested_domains
 from esnode.readings._power_states import NodePowerState
 from esnode.readings.schemas._draw import DomainDraw

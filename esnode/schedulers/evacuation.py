@@ -21,10 +21,10 @@ from esnode.control.guardrails.types import MIGRATION
 from esnode.runtime.clock import unix_seconds
 from esnode.schedulers.decisions import Conditions, migration_reason
 from esnode.schedulers.dependencies import SchedulerDependencies
-from esnode.schedulers.jobs import TrackedJob
 from esnode.schedulers.migrator import CONTROLLERS, Migrator
-from esnode.schedulers.model import Reason, SchedulerError, SchedulerJob, SchedulerNode, Step
+from esnode.schedulers.model import Reason, SchedulerError, SchedulerNode, Step
 from esnode.schedulers.rack import RackCoordinator
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob, TrackedJob
 
 RETRY_POLLS = 2
 """Polls between attempts for one job: the search for a destination lists all nodes."""

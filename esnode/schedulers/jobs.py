@@ -13,8 +13,7 @@ from msgspec import Struct, field
 from esnode.readings._clock_causes import is_power_throttled
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.schedulers.gpu_numbering import numberings
-from esnode.schedulers.model import SchedulerJob
-from esnode.workloads._inventory.scheduler_jobs import TrackedJob as TrackedJob
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob, TrackedJob
 
 ENDED_MAX = 50
 GAP_SECONDS_MAX = 5.0

@@ -14,7 +14,8 @@ from esnode.runtime.clock import unix_seconds
 from esnode.runtime.state_file import StateFile
 from esnode.schedulers.decisions import cooldown_left_seconds, is_opted_in
 from esnode.schedulers.dependencies import SchedulerDependencies
-from esnode.schedulers.model import Migration, Reason, SchedulerError, SchedulerJob, Step
+from esnode.schedulers.model import Migration, Reason, SchedulerError, Step
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 FINISHED_MAX = 50
 CONTROLLERS = {

@@ -12,9 +12,9 @@ from typing import Protocol
 from msgspec import Struct, structs
 
 from cluster.rack.migration.causes import Cause
-from esnode.config.values import BadValue
+from esnode.inputs.errors import BadValue
 from esnode.inputs.reserve import AUTO, Reserve, parse_reserve
-from esnode.workloads._inventory.scheduler_jobs import SchedulerJob as SchedulerJob
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 from esnode.workloads._model import spec_values
 
 

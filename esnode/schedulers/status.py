@@ -10,9 +10,9 @@ from esnode.readings.schemas._migrations import SchedulerMigration, SchedulerSta
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import optional_utc_text
-from esnode.schedulers.jobs import TrackedJob
 from esnode.schedulers.model import Migration, SchedulerError, Step
 from esnode.schedulers.service import SchedulerService
+from esnode.workloads._inventory.scheduler_jobs import TrackedJob
 from esnode.workloads._inventory.workloads import Workload, tracked_workload
 
 

@@ -8,8 +8,9 @@ import trio
 
 from cluster.base.durable import StorageError
 from cluster.base.structs import replace
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job
 from esnode.workloads._model.records import TimeLimitChanged
 from esnode.workloads._model.spec import JobSpec, stopping_seconds
 from esnode.workloads._model.time_limits import LIMIT_SECONDS_MAX, time_limit_text

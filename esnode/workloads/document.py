@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 from cluster.base.structs import dataclass
-from esnode.readings._job_states import JobState
+from esnode.readings._job_states import JobState, Phase
 from esnode.readings.schemas._jobs import (
     CheckpointProgress,
     JobDocument,
@@ -38,7 +38,7 @@ from esnode.workloads._model.checkpoint_evidence import (
     split_summary,
 )
 from esnode.workloads._model.container_command import container_command
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import Result
 from esnode.workloads._model.resume_verdict import ResumeVerdict, resume_verdict, stored_verdict
 from esnode.workloads._model.spec_parser import document_of

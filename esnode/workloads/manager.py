@@ -19,6 +19,7 @@ import trio
 
 from cluster.base.durable import StorageError
 from esnode.power.gate import PowerGate, WorkloadGate
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.readings.schemas._jobs import JobExplanation
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime._beat import until_snapshot
@@ -36,7 +37,7 @@ from esnode.workloads._inventory.workloads import OWN
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.conflicts import checkpoint_directory, job_with_checkpoint
 from esnode.workloads._model.ids import JobId, make_job_id
-from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Owner, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job, Owner
 from esnode.workloads._model.journal import JobJournal, JournalUnusable
 from esnode.workloads._model.records import (
     AnyRecord,
@@ -147,7 +148,7 @@ class WorkloadManager:
     @property
     def is_any_held(self) -> bool:
         """Whether this node has any queued or running job."""
-        return bool(self.job_table.held(*HELD))
+        return bool(self.job_table.held(*OWNED_PHASES))
 
     @property
     def journal(self) -> JobJournal:
@@ -377,7 +378,9 @@ class WorkloadManager:
         return job.limit_used_seconds + (runner.run_seconds if runner else 0.0)
 
     def _time_left_seconds(self, job: Job) -> int | None:
-        if not (job.spec and job.spec.time_limit_seconds and job.phase in (*HELD, Phase.HANDED)):
+        if not (
+            job.spec and job.spec.time_limit_seconds and job.phase in (*OWNED_PHASES, Phase.HANDED)
+        ):
             return None
         return max(0, round(job.spec.time_limit_seconds - self._used_seconds(job)))
 
@@ -637,7 +640,9 @@ class WorkloadManager:
 
     async def _cancel_abandoned(self) -> None:
         """Cancel the interactive jobs whose client has gone, whether they run or wait."""
-        for job_id in self.terminals.abandoned(self.job_table.held(*HELD), trio.current_time()):
+        for job_id in self.terminals.abandoned(
+            self.job_table.held(*OWNED_PHASES), trio.current_time()
+        ):
             with suppress(JobRefused):  # the next pass retries
                 await self.stop(job_id, StopPurpose.CANCEL, by="esnode", reason=DISCONNECTED)
 

@@ -4,7 +4,8 @@ Call under the journal's write lock, since the job may have started after the re
 """
 
 from cluster.base.structs import dataclass
-from esnode.workloads._model.job import Job, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import (
     Cancelled,
     Ended,

@@ -6,15 +6,16 @@ from math import inf
 from statistics import fmean
 
 from cluster.rack.rebalancing import DEADBAND_WATTS_MIN
-from esnode.workloads._model.job import Phase
+from esnode.readings._job_states import Phase
 from simulations.life import operations
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life._feed_operations import feed
 from simulations.life._job_operations import shut_down
 from simulations.life._lower_bound import is_exempt, learned_watts, saturate
 from simulations.life._operator_operations import forked
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
-from simulations.life.invariants import SPREAD_SECONDS, limit_watts, static_limit_watts, wall_watts
+from simulations.life.invariants import SPREAD_SECONDS, static_limit_watts
 from simulations.life.maintenance_operations import drain, undrain
 from simulations.life.operations import _JOBS, NODES, load, operation, rack_watts, wait
 from simulations.life.server import Server

@@ -5,7 +5,8 @@ from functools import partial
 
 import trio
 
-from esnode.workloads._model.job import Job, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import Result
 from simulations.life.cluster import Cluster
 from simulations.life.hardware import Process, _label_of

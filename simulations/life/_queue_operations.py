@@ -13,7 +13,8 @@ from math import inf
 from cluster.base.structs import replace
 from esnode.api.control_socket import Caller
 from esnode.migration._transfer.admission import JobAdmission
-from esnode.workloads._model.job import HELD, Owner
+from esnode.readings._job_states import OWNED_PHASES
+from esnode.workloads._model.job import Owner
 from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads.scheduler.filters import MARGIN_CELSIUS_MIN
 from simulations.life import operations
@@ -291,7 +292,9 @@ class _CentralQueue:
         def is_any_left() -> bool:
             agents = [other.agent for other in life.servers.values() if other.agent]
             tables = [agent.work.job_table for agent in agents]
-            return any(job.name in self._jobs for table in tables for job in table.held(*HELD))
+            return any(
+                job.name in self._jobs for table in tables for job in table.held(*OWNED_PHASES)
+            )
 
         for attempt in range(3):
             if is_any_left():
@@ -317,7 +320,7 @@ def _is_at_the_queues_disposal(server: Server, jobs: dict[str, _Submission]) -> 
         gpu.is_up and gpu.is_taking_work and (gpu.margin_celsius or inf) > MARGIN_CELSIUS_MIN
         for gpu in gpus
     ]
-    has_other_jobs = any(job.name not in jobs for job in work.job_table.held(*HELD))
+    has_other_jobs = any(job.name not in jobs for job in work.job_table.held(*OWNED_PHASES))
     return sum(is_usable) == len(server.hardware.gpus) and not has_other_jobs
 
 

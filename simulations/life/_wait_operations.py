@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import count, cycle
 
-from esnode.workloads._model.job import HELD
+from esnode.readings._job_states import OWNED_PHASES
 from simulations.life import operations
 from simulations.life.cluster import Cluster, Outcome, Skip
 from simulations.life.expectations import Job
@@ -44,7 +44,7 @@ def sweep(life: Cluster, node: str, selection: str, failure: str, fault: str) ->
     agents = [server.agent for server in life.servers.values()]
     if life.network.isolated or life.network.udp_blocked or life.unrecovered:
         raise Skip
-    if not all(agent and not agent.work.job_table.held(*HELD) for agent in agents):
+    if not all(agent and not agent.work.job_table.held(*OWNED_PHASES) for agent in agents):
         raise Skip
     runs = _Sweep(life, login)
     others = [server for server in life.servers.values() if server is not login]
@@ -121,7 +121,7 @@ class _Sweep:
 
     def stop_source(self) -> None:
         agent = self._source.agent if self._source else None
-        if self._source and agent and not agent.work.job_table.held(*HELD):
+        if self._source and agent and not agent.work.job_table.held(*OWNED_PHASES):
             operations.down(self._life, self._source.name, "kill")
 
     def destroy_a_node(self) -> None:

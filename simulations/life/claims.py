@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from statistics import fmean
 
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life.cluster import Cluster, Outcome
 from simulations.life.expectations import Limit
 from simulations.life.hardware import MODEL
-from simulations.life.invariants import limit_watts, wall_watts
 from simulations.life.server import Server
 
 _JOULES_PER_KILOWATT_HOUR = 3.6e6

@@ -12,8 +12,7 @@ from esnode.drivers.simulated.machine import Gpu
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.view import rack_power_of
 from simulations.life._breaker_checks import BreakerChecks
-from simulations.life._draws import limit_watts as limit_watts
-from simulations.life._draws import wall_watts as wall_watts
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life._intent import IntentCheck
 from simulations.life._job_checks import JobChecks
 from simulations.life.cluster import Cluster

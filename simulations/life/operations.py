@@ -12,10 +12,11 @@ from typing import TypeVar
 
 from esnode.drivers.simulated.machine import CoolingSet
 from simulations.life import claims
+from simulations.life._draws import wall_watts
 from simulations.life.cluster import ADMIN, SPARE, Cluster, Outcome, Skip
 from simulations.life.expectations import Job, Limit
 from simulations.life.hardware import _CHECKPOINT_FOLDER, MODEL
-from simulations.life.invariants import MARGIN_RATIO, wall_watts
+from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.server import Server
 
 _Function = TypeVar("_Function", bound=Callable[..., None])

@@ -12,8 +12,9 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.messages import Reply, encode_message
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.spec import JobSpec
 from simulations.migration.node import MigrationNode
 from simulations.migration.types import AdmissionHooks, SentMessage
@@ -275,7 +276,9 @@ class MigrationModel:
         if len(running) > 1:
             return f"the job runs on nodes {running} at once"
         jobs = [node.job_table.get(JOB) for node in state.nodes]
-        holders = [index for index, job in enumerate(jobs) if job is not None and job.phase in HELD]
+        holders = [
+            index for index, job in enumerate(jobs) if job is not None and job.phase in OWNED_PHASES
+        ]
         if len(holders) > 1:
             return f"nodes {holders} hold the ownership token at once"
         if not holders and not any(job is not None and job.phase is Phase.HANDED for job in jobs):

@@ -7,8 +7,8 @@ from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
 from cluster.rack.migration.messages import Reply
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId, make_job_id
-from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import Reclaimed, ReclaimedByPeer, Released
 from esnode.workloads._model.spec import JobSpec
 from simulations.migration.checker import MigrationChecker

@@ -9,8 +9,8 @@ from cluster.rack.migration.destination import InboundResponse
 from cluster.rack.migration.effects import MigrationStep, OutboundRecordKind, WritePersisted
 from esnode._cluster_jobs.recovery.reclaim import PeerJobRecord
 from esnode.migration._transfer.ownership import end_record
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import HandedOver
 from simulations.migration.node import MigrationNode
 from simulations.migration.recovery_node import RecoveryNode

@@ -41,8 +41,9 @@ from esnode.migration._transfer.ownership import (
     ownership_token_for,
     record_of,
 )
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job
 from esnode.workloads._model.outcome import AttemptEnd, attempt_end_record
 from esnode.workloads._model.records import (
     AnyRecord,

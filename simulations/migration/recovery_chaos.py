@@ -10,8 +10,8 @@ from typing import cast
 
 from cluster.rack.migration.source import SETTLE_SECONDS
 from esnode._cluster_jobs.recovery.backups import JobBackup
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, Phase
 from simulations.checkers import Violation
 from simulations.migration.chaos import FaultRates, MigrationChaos, MigrationHost
 from simulations.migration.recovery_node import RecoveryNode, recovery_plan
@@ -36,7 +36,7 @@ class RecoveryChaos(MigrationChaos):
         """Run the fault phase, with the destruction in its first half, then the recovery phase."""
         self.world.after(self._chance.uniform(0, self.fault_rates.storm_seconds / 2), self._destroy)
         super().play()
-        owned = {job.id for node in self._nodes for job in node.job_table.held(*HELD)}
+        owned = {job.id for node in self._nodes for job in node.job_table.held(*OWNED_PHASES)}
         self.checker.violations += [
             Violation(at_seconds=self.world.now, node=job, what="backed up, but never recovered")
             for job in self._protected

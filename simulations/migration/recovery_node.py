@@ -18,8 +18,9 @@ from esnode._cluster_jobs.recovery.reclaim import (
 )
 from esnode._cluster_jobs.recovery.recovery import HeldBackup, JobRecovery, plan_recovery
 from esnode.migration._transfer.job_wire import encode_job
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job
 from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Released
 from simulations.migration.node import MigrationNode
 

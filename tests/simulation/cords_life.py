@@ -23,8 +23,8 @@ from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.peaks import BreakerPeaks
 from simulations._phasors.wiring import WYE, Bank, Busway, Cord, Feed, Load, Site, rotated
 from simulations.life import operations
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life.cluster import Cluster
-from simulations.life.invariants import limit_watts, wall_watts
 from tests.simulation.row_life import SEED
 from tests.simulation.wiring_life import WiredRack
 

@@ -13,9 +13,9 @@ from statistics import fmean
 
 from esnode.drivers.simulated.machine import CLEAR, LimitSet
 from esnode.power._departure import Stop
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life._ignore_operations import _reload
 from simulations.life.hardware import Hardware
-from simulations.life.invariants import limit_watts, wall_watts
 from simulations.life.sandbox import patch
 from tests.simulation.cords_life import CordedRacks
 from tests.simulation.single_failure_life import BusyRack, site_lines

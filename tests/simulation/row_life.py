@@ -18,8 +18,9 @@ from typing import Any
 from esnode.power.stats import count_power
 from esnode.schedulers.health import NodeHealth
 from esnode.schedulers.model import Headroom
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life.cluster import Cluster, Outcome
-from simulations.life.invariants import MARGIN_RATIO, limit_watts, wall_watts
+from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.server import Server
 
 SEED = 24

@@ -21,9 +21,9 @@ from esnode.sdk._base.session import Session
 from esnode.sdk._power.reconciler import Reconciler
 from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.wiring import WYE, Busway, Site
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life._feeds import wire
 from simulations.life.cluster import ADMIN
-from simulations.life.invariants import limit_watts, wall_watts
 from tests.simulation.cords_life import CordedRacks, feed, server
 from tests.simulation.wired_feed_life import mean_speed
 

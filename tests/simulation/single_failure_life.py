@@ -25,10 +25,11 @@ from esnode.power._departure import Stop
 from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.peaks import BreakerPeaks
 from simulations._phasors.wiring import DELTA, Bank, Busway, Feed, Site
+from simulations.life._draws import wall_watts
 from simulations.life._feeds import wire
 from simulations.life.cluster import Cluster
 from simulations.life.hardware import MODEL
-from simulations.life.invariants import MARGIN_RATIO, wall_watts
+from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.sandbox import patch
 from tests.simulation.cords_life import CONTINUOUS_RATIO, CordedRacks, server
 from tests.simulation.row_life import SEED

@@ -26,8 +26,9 @@ from esnode.sdk._base.plan import apply
 from esnode.sdk._base.session import Session
 from esnode.sdk._power.reconciler import Reconciler
 from esnode.sdk._power.site import plan_site
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life.cluster import ADMIN, Cluster
-from simulations.life.invariants import MARGIN_RATIO, limit_watts, wall_watts
+from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.sandbox import patch
 from tests.simulation.row_life import SEED, Row
 

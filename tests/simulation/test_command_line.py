@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from simulations.__main__ import OK, USAGE, VIOLATED, main
+from simulations.__main__ import main
+from simulations.driver import OK, USAGE, VIOLATED
 from simulations.harness import ScenarioContext
 from simulations.scenarios import SCENARIOS, Scenario
 

@@ -7,7 +7,8 @@ import json
 
 import pytest
 
-from simulations.power.__main__ import OK, USAGE, VIOLATED, main
+from simulations.driver import OK, USAGE, VIOLATED
+from simulations.power.__main__ import main
 from simulations.power.checker import Violation
 from simulations.power.outcome import Outcome, Summary
 from simulations.power.runner import RunRequest, play

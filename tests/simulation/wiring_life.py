@@ -21,8 +21,8 @@ from esnode.power.site.file import declared_racks, load_site
 from esnode.readings.interpolation import interpolate
 from esnode.sdk._base.session import Session
 from esnode.sdk._power.reconciler import Reconciler
+from simulations.life._draws import limit_watts, wall_watts
 from simulations.life.cluster import ADMIN, Cluster
-from simulations.life.invariants import limit_watts, wall_watts
 from tests.simulation.row_life import SEED
 from tests.simulation.site_life import Site
 

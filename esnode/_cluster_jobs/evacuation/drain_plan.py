@@ -17,9 +17,10 @@ from esnode._cluster_jobs.queue.cluster_scheduler import ClusterScheduler
 from esnode._cluster_jobs.queue.node_selection import rank
 from esnode.federation.peers import PeerRequestFailed
 from esnode.migration._transfer.replicas import may_overlap, original_of
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.holders import describe_holders
-from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.scheduler.filters import apply_allocation, fit
 from esnode.workloads.scheduler.machine import NodeCapacity
@@ -118,7 +119,9 @@ async def _plan_local(
     steps, planned_gpus = await scheduled() if scheduled else ([], set())
     steps += _plan_external(scheduler.work, snapshot, planned_gpus)
     jobs = [
-        job for job in job_table.held(*HELD, Phase.HANDED) if original_of(job, job_table) is None
+        job
+        for job in job_table.held(*OWNED_PHASES, Phase.HANDED)
+        if original_of(job, job_table) is None
     ]
     jobs.sort(key=lambda job: (not job.is_live, job.id))
     filled: dict[str, NodeCapacity] = {}

@@ -46,10 +46,11 @@ from esnode._cluster_jobs.queue.node_selection import NodeOption
 from esnode.migration._transfer.outbound import BY, OutboundMigration
 from esnode.migration._transfer.outbound_manager import OutboundManager, why_immovable
 from esnode.migration._transfer.replicas import original_of
+from esnode.readings._job_states import LIVE_PHASES, OWNED_PHASES, Phase
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime.state_file import StateFile
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, LIVE, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._placement.decisions import JobActionPermit
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
@@ -136,10 +137,10 @@ class Evacuator:
                 self._nursery.start_soon(self._persist_history, self.history_file)
             while True:
                 proposals = []
-                if self.work.job_table.held(*HELD):
+                if self.work.job_table.held(*OWNED_PHASES):
                     conditions = self.condition()
                     # Only a drain moves a queued job, and a queue can be long.
-                    phases = HELD if conditions.drain_reason else LIVE
+                    phases = OWNED_PHASES if conditions.drain_reason else LIVE_PHASES
                     proposals = propose(conditions, list(map(self._describe, self._jobs(phases))))
                 refused = await self.evictions.request_all(self, proposals)
                 self.held = tuple(request.as_blocked(reason) for request, reason in refused)
@@ -332,7 +333,7 @@ class Evacuator:
             raise EvictionRefused(reason)
         return gain.describe(destination.name)
 
-    def _jobs(self, phases: Collection[Phase] = HELD) -> list[Job]:
+    def _jobs(self, phases: Collection[Phase] = OWNED_PHASES) -> list[Job]:
         return [
             job
             for job in self.work.job_table.held(*phases)

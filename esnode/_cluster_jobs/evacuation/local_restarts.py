@@ -14,8 +14,9 @@ from cluster.rack.migration.policy import DAY_SECONDS
 from esnode._cluster_jobs.evacuation.evictions import EvictionRefused
 from esnode.migration._transfer.outbound import BY, save_before_move, why_unsaved
 from esnode.migration._transfer.outbound_manager import why_immovable
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import StopPurpose
 from esnode.workloads._placement.decisions import JobActionPermit
 from esnode.workloads._placement.local_scheduler import LocalScheduler

@@ -29,12 +29,11 @@ from esnode._cluster_jobs.recovery.recovery import HeldBackup
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.readings._clock_causes import HARDWARE_CAUSES, clock_cause, slowest_gpu
-from esnode.readings._job_states import JobState
+from esnode.readings._job_states import LIVE_PHASES, JobState, Phase
 from esnode.readings.totals import sum_if_complete
 from esnode.workloads._inventory.holders import allocation_source
 from esnode.workloads._inventory.workloads import OWN, Workload
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import LIVE, Phase
 from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads._placement.running_curve import running_curve
 from esnode.workloads.manager import WorkloadManager
@@ -133,7 +132,7 @@ class JobLister:
 
     def running_jobs(self) -> list[ListedJob]:
         """Return the jobs that may use this node's GPUs, including Slurm jobs and pods."""
-        own = [listed(self.work.view(job.id)) for job in self.work.job_table.held(*LIVE)]
+        own = [listed(self.work.view(job.id)) for job in self.work.job_table.held(*LIVE_PHASES)]
         return [*own, *self.scheduler_jobs(False), *self._observed_jobs()]
 
     def digest(self) -> WorkDigest | None:

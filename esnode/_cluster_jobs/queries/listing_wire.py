@@ -28,12 +28,11 @@ from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_epoch, read_job
 from esnode.readings._clock_causes import SlowestGpu
-from esnode.readings._job_states import OPEN_PHASES, JobState
+from esnode.readings._job_states import LIVE_PHASES, OPEN_PHASES, JobState, Phase
 from esnode.readings.schemas._jobs import HeldJobBackup, ListedJobRow
 from esnode.runtime._oom import OOM_WARNING
 from esnode.runtime.times import optional_utc_text
 from esnode.workloads._inventory.pace import Training
-from esnode.workloads._model.job import LIVE, Phase
 from esnode.workloads._model.records import Result
 from esnode.workloads.document import JobView, _describe_steps, state_word
 
@@ -42,8 +41,6 @@ Node = TypeVar("Node")
 RESPONSE_BYTES_MAX = 56 * 1024
 """A response must fit in one document: a few hundred jobs."""
 RESPONSE_JOBS_MAX = 1000
-OPEN = OPEN_PHASES
-"""Phases of jobs that have neither ended nor finished migrating away."""
 _NAME_CHARACTERS_MAX = 256
 _NUMBER_MAX = 2**32
 _UNIX_SECONDS_MAX = 2**37
@@ -131,9 +128,9 @@ def select(
     ended = []
     for view in views:
         phase = view.job.phase
-        if phase in LIVE:
+        if phase in LIVE_PHASES:
             live.append(view)
-        elif phase in OPEN:
+        elif phase in OPEN_PHASES:
             waiting.append(view)
         elif phase is Phase.ENDED and (is_all or view.job.result is Result.INTERRUPTED):
             ended.append(view)

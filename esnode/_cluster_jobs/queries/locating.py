@@ -13,9 +13,10 @@ import msgspec
 from cluster.base.ids import NodeId
 from esnode.federation.fanout import ask_all
 from esnode.federation.peers import MigrationPeers, PeerNode
+from esnode.readings._job_states import Phase
 from esnode.readings.schemas._jobs import JobLocation, JobLocations
 from esnode.runtime.times import utc_text
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 
 LOCATE = "job-locate"
 """The RPC kind. The request is the search text, the response a JSON list of `JobRecord`."""

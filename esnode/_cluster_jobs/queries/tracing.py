@@ -4,7 +4,8 @@ from cluster.base.structs import dataclass
 from cluster.rack.migration._cancellation import is_cancellation
 from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.workloads._model.job import Job, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import Result
 
 FORGOTTEN = "forgotten"

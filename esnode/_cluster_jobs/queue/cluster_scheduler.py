@@ -42,10 +42,11 @@ from esnode.migration._transfer.job_wire import encode_owner
 from esnode.migration._transfer.machine_wire import decode_machine
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.migration._transfer.replicas import original_of
+from esnode.readings._job_states import Phase
 from esnode.readings.uncoded_text import _allocated_gpu_count, _is_busy_refusal
 from esnode.runtime._beat import until_snapshot
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec import newest_field
 from esnode.workloads._placement.cluster_queue import ClusterQueue
 from esnode.workloads._placement.learned_curves import LearnedCurves

@@ -6,8 +6,9 @@ from cluster.base.structs import replace
 from esnode.federation.peers import PeerNode
 from esnode.inputs.errors import shortened_list
 from esnode.migration._transfer.outbound_manager import OutboundManager
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.requirements import is_selected
 

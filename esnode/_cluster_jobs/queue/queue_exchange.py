@@ -22,9 +22,9 @@ from cluster.base.ids import WORK, NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.readings._job_states import Phase
 from esnode.runtime._beat import until_snapshot
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Phase
 from esnode.workloads._placement.cluster_queue import PeerQueue
 from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads._placement.machine import NodeName

@@ -43,11 +43,12 @@ from esnode._cluster_jobs.recovery.backups import (
 from esnode._cluster_jobs.recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.readings.uncoded_text import _BACKUP_PENDING
 from esnode.runtime._beat import until_snapshot
 from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import TERMINAL_PURPOSES
 from esnode.workloads._process.runnable import named_paths
 from esnode.workloads.manager import LONG_QUEUE_COUNT, WorkloadManager
@@ -220,7 +221,7 @@ class BackupSender:
         since = self.work.unix_now() - _RECENT_SECONDS
         if not self.peers.has_others():
             return
-        for job in self.work.job_table.held(*HELD, Phase.ENDED):
+        for job in self.work.job_table.held(*OWNED_PHASES, Phase.ENDED):
             if job.is_held or (job.ended_unix_seconds or 0.0) > since:
                 record = JobBackup(
                     job=job.id, node="", epoch=job.epoch, resumes=job.resumes_count, is_closed=True
@@ -240,7 +241,7 @@ class BackupSender:
                 # Every earlier holder must learn of the stop, or a recovery could start the job.
                 record = self._backup_of(job, b"")
                 self._sent[job_id] = replace(sent, announced=record, failures=0)
-            elif job is None or has_ended or job.phase not in (*HELD, Phase.HANDED):
+            elif job is None or has_ended or job.phase not in (*OWNED_PHASES, Phase.HANDED):
                 record = (sent.announced or sent.backup).closed(is_final=True)
                 del self._sent[job_id]
             else:

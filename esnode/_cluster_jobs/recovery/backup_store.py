@@ -38,10 +38,11 @@ from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor, PeerJobRecor
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._transfer.admission import JobAdmission
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime._thread_pools import thread_pool
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.records import Result
 
 log = structlog.get_logger("esnode.jobs")
@@ -355,7 +356,7 @@ def _reopens(backup: JobBackup, stored: JobBackup) -> bool:
 def _closes(backup: JobBackup, node: str, record: PeerJobRecord) -> bool:
     """Return whether a node's record shows that the job has ended or has a later owner."""
     if node != backup.node:
-        return record.epoch > backup.epoch and record.phase in (*HELD, Phase.ENDED)
+        return record.epoch > backup.epoch and record.phase in (*OWNED_PHASES, Phase.ENDED)
     if record.epoch < backup.epoch or record.reclaimed_epoch > backup.epoch:
         return False
     if backup.stopped_state and record.phase == Phase.ENDED:

@@ -22,9 +22,10 @@ from cluster.base.structs import replace
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, WORK_BYTES_MAX, printable
 from cluster.rack.migration.ownership import EPOCH_MAX
 from esnode.migration._transfer.job_wire import decode_job
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.crashes import CRASHES_MAX, HELD_AFTER_CRASHES
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import (
     AnyRecord,
     Ended,

@@ -11,7 +11,7 @@ Invariant: a job never runs twice. Two rules keep it:
 
 Reclaims are distributed in the *operator log*, the replicated list of signed commands, which
 `peers.decrees()` returns. A job in phase `HANDED` is being migrated away, one in `GONE` has left,
-and the phases in `HELD` are those of a job that this node owns and that has not ended.
+and the phases in `OWNED_PHASES` are those of a job that this node owns and that has not ended.
 """
 
 import math
@@ -36,10 +36,11 @@ from esnode._cluster_jobs.recovery.backups import JobBackup, recovery_records
 from esnode._cluster_jobs.recovery.outdated import OUTDATED_JOURNAL
 from esnode.federation.fanout import ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime._thread_pools import thread_pool
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job
 from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Result
 from esnode.workloads.manager import WorkloadManager
 
@@ -81,7 +82,7 @@ class PeerJobRecord:
 
 def has_superseded(record: PeerJobRecord, command: Reclaim) -> bool:
     """Return whether a peer has or had the job at the reclaim's epoch or later."""
-    if record.phase in (*HELD, Phase.ENDED, Phase.HANDED):
+    if record.phase in (*OWNED_PHASES, Phase.ENDED, Phase.HANDED):
         return record.epoch >= command.epoch
     return record.phase == Phase.GONE and record.epoch > command.epoch
 
@@ -105,7 +106,7 @@ def may_take(command: Reclaim, records: Iterable[PeerJobRecord | None]) -> bool:
         record is not None
         and record.reclaimed_epoch == command.epoch
         and record.reclaimed_to in ("", command.to_node.hex())
-        and record.phase not in (*HELD, Phase.ENDED, Phase.HANDED)
+        and record.phase not in (*OWNED_PHASES, Phase.ENDED, Phase.HANDED)
         and not record.is_busy
         and not has_superseded(record, command)
         for record in records
@@ -264,7 +265,7 @@ class OwnershipMonitor:
         jobs = [
             job
             for job in self.work.job_table
-            if job.phase in (*HELD, Phase.HANDED) or job.is_resumable
+            if job.phase in (*OWNED_PHASES, Phase.HANDED) or job.is_resumable
         ]
         is_new_boot = await trio.to_thread.run_sync(_read_stored_boot_id, path) != boot_id
         if jobs and is_new_boot and not await self._is_confirmed_by_peer(jobs):

@@ -38,11 +38,11 @@ from esnode.federation.fanout import ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import decode_job
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.readings.schemas._migrations import JobRecoveryPlan, RecoveryJob, RecoveryMember
 from esnode.runtime._user_folders import check_user_files, files_deadline, reach
 from esnode.workloads._model.crashes import CRASHES_MAX
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, Phase
 from esnode.workloads._model.spec import JobSpec
 
 BACKUPS_RPC = "job-backups"
@@ -194,7 +194,7 @@ def _combined(copies: Sequence[HeldBackup]) -> HeldBackup:
 
 def _has_job(record: PeerJobRecord, backup: JobBackup, powered_off: Collection[str]) -> bool:
     """Return whether a responding node owns the job, saw it end, or sent it to a live node."""
-    if record.phase in HELD:
+    if record.phase in OWNED_PHASES:
         return True
     if record.phase == Phase.ENDED:
         return record.epoch >= backup.epoch

@@ -10,8 +10,8 @@ from cluster.base.ids import NodeId
 from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor
 from esnode.federation.fanout import UNSUPPORTED, ask_all, json_parts
 from esnode.federation.peers import PeerNode
+from esnode.readings._job_states import Phase
 from esnode.readings.schemas._migrations import StrandedJob
-from esnode.workloads._model.job import Phase
 
 STRANDED_RPC = "job-stranded/1"
 """The request is a JSON list of the dead nodes' names and IDs."""

@@ -17,7 +17,7 @@ from esnode._web.scene import NotFound, Scene, together
 from esnode._web.trends import Trends
 from esnode.display._training import progress_text, rate_text
 from esnode.display._usage import figure_cells
-from esnode.display.jobs import LIVE_STATES
+from esnode.readings._job_states import LIVE_JOB_STATES
 from esnode.readings._routes.control import REPORT
 from esnode.readings.schemas._jobs import ClusterJob
 
@@ -31,7 +31,7 @@ async def read(scene: Scene) -> None:
     await scene.read_work(rack, with_ended=True)
     if rows := _rows(scene):
         reads = [partial(scene.read_events, job=rows[0]["id"][:256])]
-        if rows[0]["state"] in LIVE_STATES:
+        if rows[0]["state"] in LIVE_JOB_STATES:
             names = [row["node_name"] for row in rows]
             node = scene.own_name if scene.own_name in names else names[0]
             reads.append(partial(read_node_history, scene, node))
@@ -48,7 +48,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         raise NotFound(f"{where} lists no job with the ID {scene.address.subject}.{missing}")
     # A Slurm job has a row for each of its nodes, and the slowest sets its pace.
     job = min(rows, key=lambda row: 1.0 if row["speed_ratio"] is None else row["speed_ratio"])
-    node_names = {row["node_name"] for row in rows if row["state"] in LIVE_STATES}
+    node_names = {row["node_name"] for row in rows if row["state"] in LIVE_JOB_STATES}
     gpus = [
         gpu
         for gpu in scene.gpus

@@ -10,11 +10,12 @@ import click
 
 from esnode._fetch import fetch
 from esnode.cli.shared.context import EXIT_DEGRADED
-from esnode.cli.shared.options import control_endpoint, parsing_response
+from esnode.cli.shared.options import control_endpoint
 from esnode.cli.shared.text import echo
 from esnode.display.cluster_text import cell_text
 from esnode.readings._routes.node import TEST_ALERT
 from esnode.readings.schemas._control import AlertTestResult
+from esnode.sdk._base.errors import parsing_response
 
 _TIMEOUT_SECONDS = 30.0
 """A receiver has 10 s to answer, and an ntfy server that is not yet recognized is asked twice."""

@@ -27,8 +27,8 @@ from esnode.cli.shared.plans import ProgressPrinter, apply_plan, print_result
 from esnode.sdk._base.session import Session
 
 if TYPE_CHECKING:
+    from cluster.identity.credentials import OperatorCredentials
     from esnode.client import AgentEndpoint
-    from esnode.sdk._base.keys import OperatorCredentials
     from esnode.sdk._base.plan import RecordPlan
     from esnode.sdk._membership.admission import NodePlan
 

@@ -13,12 +13,7 @@ from cluster.rack.conditions import Severity
 from esnode._fetch import fetch
 from esnode.cli.cluster._alert_test import send_test_alert
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED, wants_color
-from esnode.cli.shared.options import (
-    control_endpoint,
-    exits_on_error,
-    parsing_response,
-    query_endpoint,
-)
+from esnode.cli.shared.options import control_endpoint, exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.client import _problems_query
 from esnode.display._alert_advice import ignore_prompt
@@ -29,6 +24,7 @@ from esnode.inputs._ranges import range_list
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings.schemas.cluster import Alert
 from esnode.sdk._alerts import read_alerts
+from esnode.sdk._base.errors import parsing_response
 
 _SEVERITIES = [severity.value for severity in Severity]
 _NAMES_MAX = 3

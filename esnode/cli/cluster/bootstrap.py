@@ -30,7 +30,6 @@ from esnode.cli.shared.options import (
     identity_folder,
     load_operator_folder,
     note,
-    parsing_response,
     query_endpoint,
     state_folder,
     with_operator_folder,
@@ -39,7 +38,7 @@ from esnode.cli.shared.params import folded
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo
 from esnode.readings.schemas._membership import JoinResult
-from esnode.sdk._base.errors import EsnodeError
+from esnode.sdk._base.errors import EsnodeError, parsing_response
 from esnode.sdk._base.keys import require_authority
 from esnode.sdk._membership.enrolment import check_no_node, save_stopped_node
 
@@ -47,9 +46,10 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from cluster.base.ids import NodeName, RackId
+    from cluster.identity.credentials import OperatorCredentials
+    from cluster.identity.enrolment import AuthorityKeys
     from cluster.identity.tokens import InviteToken
     from esnode.client import AgentRefused
-    from esnode.sdk._base.keys import AuthorityKeys, OperatorCredentials
 
 FOUNDING_TTL_SECONDS = 900
 TOKEN_SEEDS_MAX = 5
@@ -279,7 +279,8 @@ def invite(
     from cluster.identity.tokens import format_token, parse_seed
     from esnode.cli._setup_checks import invite_problems, warn
     from esnode.config._cluster_port import with_cluster_port
-    from esnode.config.values import BadValue, parse_duration_seconds
+    from esnode.config.values import parse_duration_seconds
+    from esnode.inputs.errors import BadValue
     from esnode.sdk._membership.authority import create_invite
 
     try:

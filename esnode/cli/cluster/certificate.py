@@ -16,8 +16,9 @@ from esnode.cli.shared.options import (
     state_folder,
     with_operator_folder,
 )
-from esnode.cli.shared.text import echo, labelled
+from esnode.cli.shared.text import echo
 from esnode.display.cluster_text import utc_time
+from esnode.display.text import labelled
 from esnode.sdk._membership.enrolment import chain_pem, load_identity
 
 if TYPE_CHECKING:

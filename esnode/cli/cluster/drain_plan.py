@@ -9,8 +9,9 @@ from cluster.base._members import DEPARTED_STATES, DOWN_STATES
 from esnode._fetch import fetch
 from esnode.cli.cluster.discovery import read_all_members
 from esnode.cli.shared.node_lookup import find_node
-from esnode.cli.shared.text import echo, fitted, one_line
+from esnode.cli.shared.text import echo, fitted
 from esnode.client import AgentEndpoint, AgentRefused
+from esnode.display.text import one_line
 from esnode.inputs._ranges import expand_names
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.migration import DRAIN_PLAN

@@ -6,7 +6,6 @@ In the node's row, each measurement is a dictionary with a `value`, its `source`
 
 from cluster.base._members import RESPONDING_STATES
 from cluster.rack.conditions import ConditionDocument
-from esnode.cli.shared.text import UNKNOWN, labelled
 from esnode.display.cluster_text import (
     Painter,
     Units,
@@ -21,6 +20,7 @@ from esnode.display.cluster_text import (
     quantity,
     short_duration,
 )
+from esnode.display.text import UNKNOWN, labelled
 from esnode.readings.schemas.cluster import MemberStatus
 
 

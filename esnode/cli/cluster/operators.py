@@ -17,7 +17,6 @@ from esnode.cli.shared.options import (
     confirm,
     exits_on_error,
     note,
-    parsing_response,
     query_endpoint,
     with_operator_folder,
     with_socket,
@@ -25,8 +24,10 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.plans import apply_plan
-from esnode.cli.shared.text import echo, table
+from esnode.cli.shared.text import echo
 from esnode.display.cluster_text import cell_text, utc_time
+from esnode.display.text import table
+from esnode.sdk._base.errors import parsing_response
 
 _TTL_SECONDS_MAX = 20 * 365 * 86_400
 

@@ -11,10 +11,11 @@ from esnode.cli.cluster.screen import StatusOptions, _verdicts, selected_rows, t
 from esnode.cli.cluster.status import parse_status_options
 from esnode.cli.shared._table_options import usage_errors
 from esnode.cli.shared.context import EXIT_DEGRADED
-from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS
 from esnode.readings.schemas._membership import RackDetail
+from esnode.sdk._base.errors import parsing_response
 
 
 @exits_on_error

@@ -18,7 +18,6 @@ from typing import Any, cast
 
 from cluster.base._members import ALL_STATES, RESPONDING_STATES, SILENT_STATES
 from cluster.base.structs import dataclass
-from esnode.cli.shared.text import UNKNOWN, at_width, table
 from esnode.display._draw import draw_mark
 from esnode.display._folding import (
     ROWS_MAX,
@@ -48,6 +47,7 @@ from esnode.display.freeze import freeze_line
 from esnode.display.power import _usable_prefix
 from esnode.display.site_tree import _fold_tree, indented_name, notes_of, overview_rows
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
+from esnode.display.text import UNKNOWN, at_width, table
 from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.cluster import (
     ClusterStatus,

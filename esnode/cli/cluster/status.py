@@ -17,7 +17,7 @@ from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared._table_options import usage_errors, with_table_options
 from esnode.cli.shared.context import wants_color
 from esnode.cli.shared.node_lookup import find_node
-from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.cli.watch import refresh
 from esnode.display.cluster_text import Units, colored, plain
@@ -25,6 +25,7 @@ from esnode.display.filter import find_column, parse_filter, parse_order
 from esnode.display.table import TableStyle
 from esnode.readings._routes.route import Query
 from esnode.readings.schemas.cluster import ClusterStatus
+from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

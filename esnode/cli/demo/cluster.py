@@ -37,7 +37,7 @@ from esnode.sdk._membership.authority import create_cluster_keys, create_invite
 from esnode.sdk._membership.enrolment import save_stopped_node
 
 if TYPE_CHECKING:
-    from esnode.sdk._base.keys import AuthorityKeys
+    from cluster.identity.enrolment import AuthorityKeys
 
 START_SECONDS = 30.0
 STOP_SECONDS = 5.0

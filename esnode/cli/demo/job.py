@@ -9,9 +9,9 @@ from typing import Any
 
 from esnode.cli.demo.cluster import DemoNode
 from esnode.cli.demo.load import MACHINE_FILE
-from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.client import AgentRefused, AgentUnreachable, request_document
 from esnode.runtime.clock import unix_seconds
+from esnode.sdk._work.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.workloads._model.ids import make_job_id
 
 HEAT_AFTER_SECONDS = 40.0

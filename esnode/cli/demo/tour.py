@@ -21,16 +21,17 @@ from esnode.cli.demo.console import Caption, demo_console
 from esnode.cli.demo.gain import gain_ratio
 from esnode.cli.demo.load import IDLE, apply_load
 from esnode.cli.demo.power import DYNAMIC_RATIO, DemoRacks
-from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
-from esnode.cli.shared.text import echo, fitted, number, table, terminal_width
+from esnode.cli.shared.text import echo, fitted, terminal_width
 from esnode.client import AgentRefused, AgentUnreachable, request_document
 from esnode.display.table import TableStyle
+from esnode.display.text import number, table
 from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store, StoreFailed
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings.schemas.cluster import ClusterWarning
 from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
+from esnode.sdk._work.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.workloads._model.ids import make_job_id
 
 STEP_TIMEOUT_SECONDS = 120.0

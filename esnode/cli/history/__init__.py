@@ -11,12 +11,13 @@ import click
 
 from esnode.cli.history.chart import AXIS_WIDTH, render_charts
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.params import SECONDS
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, terminal_width
 from esnode.readings._routes.node import HISTORY
 from esnode.readings.schemas._history import HistoryDocument
+from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
     from esnode.readings._routes.route import Query

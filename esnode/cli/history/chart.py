@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from esnode.cli.shared.text import duration, one_line
+from esnode.display.text import duration, one_line
 from esnode.readings.schemas._history import HistoryDocument
 from esnode.runtime.times import utc_text
 

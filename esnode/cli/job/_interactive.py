@@ -16,10 +16,10 @@ from collections.abc import Iterator, Mapping
 
 from esnode._fetch import fetch
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE
-from esnode.cli.shared.text import echo, one_line
+from esnode.cli.shared.text import echo
 from esnode.client import AgentRefused, AgentUnreachable
 from esnode.display._queue import queue_sentences
-from esnode.display.text import duration
+from esnode.display.text import duration, one_line
 from esnode.readings._job_states import Phase
 from esnode.readings._routes.jobs import JOB, JOB_TERMINAL, STOP_JOB
 from esnode.readings.schemas._jobs import JobTerminal

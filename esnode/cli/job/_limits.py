@@ -22,7 +22,8 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.plans import apply_plan, open_operator
 from esnode.cli.shared.remote import is_remote
-from esnode.cli.shared.text import echo, one_line, table
+from esnode.cli.shared.text import echo
+from esnode.display.text import one_line, table
 from esnode.inputs.errors import BadValue
 from esnode.readings._routes.jobs import QUEUE_SETTINGS
 from esnode.readings.schemas._jobs import QueueSettings

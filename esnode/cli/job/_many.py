@@ -19,9 +19,9 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAG
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, exits_on_error, note
-from esnode.cli.shared.text import echo, one_line, progress_line
+from esnode.cli.shared.text import echo, progress_line
 from esnode.display._queue import limit_text
-from esnode.display.text import duration
+from esnode.display.text import duration, one_line
 from esnode.inputs.errors import BadValue, shortened, shortened_list
 from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.readings._routes.jobs import CHANGE_JOBS, SET_JOB_PRIORITY, SET_JOB_TIME_LIMIT, STOP_JOB

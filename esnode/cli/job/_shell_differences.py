@@ -17,9 +17,9 @@ from esnode.inputs.errors import shortened
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import _without_comments
+from esnode.workloads._model.own_port import PORT_VARIABLE
 from esnode.workloads._model.several_nodes import is_node_count_unknown
 from esnode.workloads._model.spec import JobSpec
-from esnode.workloads._process.ports import PORT_VARIABLE
 
 _LINE_CHARACTERS_MAX = 2000
 """Bounds the time of the patterns on a script with embedded data."""

@@ -13,8 +13,9 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
-from esnode.cli.shared.text import echo, one_line
+from esnode.cli.shared.text import echo
 from esnode.display.jobs import _format_state, job_state
+from esnode.display.text import one_line
 from esnode.readings._job_states import JobState
 from esnode.readings.schemas._jobs import JobDocument
 from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS

@@ -3,14 +3,8 @@
 from typing import TYPE_CHECKING
 
 from esnode.cli.shared.exits import exiting
-from esnode.display.jobs import LIVE_STATES as LIVE_STATES
 from esnode.readings.schemas._jobs import JobDocument, NodeJobList
 from esnode.sdk._work import jobs
-from esnode.sdk._work.jobs import ID_CHARACTERS_MIN as ID_CHARACTERS_MIN
-from esnode.sdk._work.jobs import JOB_SCHEMA as JOB_SCHEMA
-from esnode.sdk._work.jobs import JOBS_SCHEMA as JOBS_SCHEMA
-from esnode.sdk._work.jobs import PATH as PATH
-from esnode.sdk._work.jobs import matching_jobs as matching_jobs
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

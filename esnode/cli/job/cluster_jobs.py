@@ -3,11 +3,12 @@
 from collections.abc import Sequence
 
 from cluster.base import system
-from esnode.cli.shared.text import one_line, table, terminal_width
+from esnode.cli.shared.text import terminal_width
 from esnode.display._queue import position_text, queue_columns, time_left_columns, with_time_left
 from esnode.display.cluster_text import Units
 from esnode.display.jobs import SHORT, cluster_job_columns
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.display.text import one_line, table
 from esnode.readings._job_states import JobState, Phase
 from esnode.readings.schemas._jobs import ListedJobRow
 

@@ -18,11 +18,11 @@ from esnode.cli.job.client import fetch_job
 from esnode.cli.job.placement_table import places_table, term_name, term_value
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.options import control_endpoint, exits_on_error
-from esnode.cli.shared.text import duration, echo, sanitize_document, table
+from esnode.cli.shared.text import echo
 from esnode.display._training import figure
 from esnode.display.gpu_names import named_gpus
 from esnode.display.jobs import job_state
-from esnode.display.text import one_line
+from esnode.display.text import duration, one_line, sanitize_document, table
 from esnode.readings._job_states import LIVE_PHASES, OWNED_PHASES, Phase
 from esnode.readings._routes.control import CONTROL_STATUS
 from esnode.readings._routes.jobs import EXPLAIN_JOB
@@ -52,9 +52,6 @@ SHARED = {
     "mixed": "are of mixed models: no better set was free",
 }
 """Describes the closest connection that all GPUs of a job share."""
-HELD = OWNED_PHASES
-"""The phases in which a job is still on its node."""
-LIVE = LIVE_PHASES
 _SCORE_LEGEND = (
     "POINTS is RATIO x WEIGHT. RATIO compares a value with the best node's, from 0 to 1.",
     "This node is scored alone, so RATIO is 1, or 0 for an unknown value.",
@@ -103,7 +100,9 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     # For a finished job, show only the actions that were executed.
     # Only an executed action has a `ticket`.
     shown_decisions = [
-        decision for decision in decisions if decision["ticket"] or document["phase"] in HELD
+        decision
+        for decision in decisions
+        if decision["ticket"] or document["phase"] in OWNED_PHASES
     ]
     decision_lines = dict.fromkeys(
         named_gpus(_decision_line(entry, document["id"]), indices) for entry in shown_decisions
@@ -147,7 +146,7 @@ def power_cap_line(cap: JobPowerCap) -> str:
 def _explained(endpoint: "AgentEndpoint", document: JobDocument) -> JobExplanation:
     from esnode._fetch import fetch
 
-    if document["phase"] not in HELD:
+    if document["phase"] not in OWNED_PHASES:
         return {"schema": f"{EXPLAINED_SCHEMA}1", "terms": [], "filters": [], "gpus": []}
     return fetch(endpoint, EXPLAIN_JOB, document["id"])
 
@@ -222,7 +221,7 @@ def _placement_lines(document: JobDocument, explained: JobExplanation) -> list[s
     # A failed filter is not repeated if it is already shown as a reason for waiting.
     wait_reasons = " ".join(document["waits"])
     failed_filters = [check for check in explained["filters"] if check["line"] not in wait_reasons]
-    is_live = document["phase"] in LIVE
+    is_live = document["phase"] in LIVE_PHASES
     if not is_live and any(check["rule"] in ("node", "rack") for check in explained["filters"]):
         return []  # the job may not run on this node, so its GPUs and score are irrelevant
     lines = [

@@ -16,8 +16,8 @@ from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.params import SIZE
-from esnode.cli.shared.text import one_line
 from esnode.display.jobs import _format_state
+from esnode.display.text import one_line
 from esnode.readings._job_states import JobState, Phase
 from esnode.readings._routes.jobs import JOB_LOGS
 from esnode.sdk._work.job_search import JobNode

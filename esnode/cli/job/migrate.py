@@ -23,7 +23,8 @@ from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
 from esnode.cli.shared.plans import final_document
-from esnode.cli.shared.text import UNKNOWN, duration, echo, size, table
+from esnode.cli.shared.text import echo
+from esnode.display.text import UNKNOWN, duration, size, table
 from esnode.migration._transfer.step_names import step_text
 from esnode.readings._job_states import ReplacementStage
 from esnode.readings._routes.migration import MIGRATIONS

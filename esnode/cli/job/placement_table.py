@@ -6,7 +6,7 @@ A node's score is a weighted sum of *terms*, such as efficiency. Each term has a
 
 from collections.abc import Sequence
 
-from esnode.cli.shared.text import UNKNOWN, table
+from esnode.display.text import UNKNOWN, table
 from esnode.readings.schemas._jobs import ScoreValue
 from esnode.readings.schemas._migrations import MigrationOption, MigrationOptions
 

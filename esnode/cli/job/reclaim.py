@@ -9,7 +9,8 @@ from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan
-from esnode.cli.shared.text import UNKNOWN, echo, table
+from esnode.cli.shared.text import echo
+from esnode.display.text import UNKNOWN, table
 from esnode.readings.schemas._migrations import PeerJobState
 
 FOLLOW_SECONDS = 30.0

@@ -15,9 +15,9 @@ import click
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.forwarding import endpoint_for_node
 from esnode.cli.shared.interrupts import message_on_interrupt
-from esnode.cli.shared.text import duration, echo, fitted, table
+from esnode.cli.shared.text import echo, fitted
 from esnode.display.efficiency import joules_text
-from esnode.display.text import UNKNOWN
+from esnode.display.text import UNKNOWN, duration, table
 from esnode.readings._job_states import Phase
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.jobs import CLUSTER_JOBS

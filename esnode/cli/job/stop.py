@@ -13,8 +13,9 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import exits_on_error, note
-from esnode.cli.shared.text import echo, one_line
+from esnode.cli.shared.text import echo
 from esnode.display.jobs import job_state
+from esnode.display.text import one_line
 from esnode.readings.schemas._jobs import JobDocument
 from esnode.sdk._base.errors import EsnodeError, InvalidRequest
 

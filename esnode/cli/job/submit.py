@@ -21,9 +21,10 @@ from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import exits_on_error, with_socket
 from esnode.cli.shared.plans import open_operator
 from esnode.cli.shared.remote import is_remote
-from esnode.cli.shared.text import echo, one_line, table
+from esnode.cli.shared.text import echo
 from esnode.display._queue import queue_sentences
 from esnode.display.jobs import _format_state
+from esnode.display.text import one_line, table
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 from esnode.readings._job_states import JobState, Phase

@@ -17,19 +17,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.job.client import LIVE_STATES, fetch_job
+from esnode.cli.job.client import fetch_job
 from esnode.cli.job.cluster_jobs import TIMEOUT_SECONDS
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.remote import is_remote
-from esnode.cli.shared.text import (
-    UNKNOWN,
-    echo,
-    number,
-    one_line,
-    size,
-    table,
-)
+from esnode.cli.shared.text import echo
 from esnode.display import fields
 from esnode.display._queue import queue_sentences, with_time_left
 from esnode.display._training import progress_text, rate_text, training_columns
@@ -37,8 +30,8 @@ from esnode.display.cluster_text import Units, cut
 from esnode.display.columns import Column
 from esnode.display.jobs import JOB_COLUMNS, _format_state, job_reason, job_state
 from esnode.display.table import TableStyle, lay_out
-from esnode.display.text import duration
-from esnode.readings._job_states import OPEN_PHASES, JobState, Phase
+from esnode.display.text import UNKNOWN, duration, number, one_line, size, table
+from esnode.readings._job_states import LIVE_JOB_STATES, OPEN_PHASES, JobState, Phase
 from esnode.readings._routes.migration import JOB_TRACE
 from esnode.readings.schemas._jobs import (
     AnyJob,
@@ -159,7 +152,7 @@ class LocalJobsScreen:
         """Render the resource use of running jobs, and of GPU workloads that are not jobs."""
         now = unix_seconds()
         before = self._cpu_samples
-        jobs = [job for job in document["jobs"] if job["state"] in LIVE_STATES]
+        jobs = [job for job in document["jobs"] if job["state"] in LIVE_JOB_STATES]
         rows: list[_SampledJob] = [
             {**job, "cpu_ratio": _cpu_ratio(job, before.get(job["id"]), now)} for job in jobs
         ]
@@ -299,7 +292,7 @@ def _pending_changes(ctx: click.Context, job: ShownJob) -> list[tuple[str, str]]
     from esnode.cli.job._caller_process import pending_changes
 
     spec = job.get("spec")
-    if not spec or job["result"] or job["state"] in LIVE_STATES or is_remote(ctx):
+    if not spec or job["result"] or job["state"] in LIVE_JOB_STATES or is_remote(ctx):
         return []
     return [("warning", line) for line in pending_changes(spec)]
 
@@ -365,7 +358,7 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("warning", "started without --resume-args, which matched no checkpoint"))
     verdict = checkpoint.get("verdict") if checkpoint else None
     # A running job that would start over has a `resume_warning` instead.
-    if checkpoint and verdict and (verdict != "starts_over" or job["state"] not in LIVE_STATES):
+    if checkpoint and verdict and (verdict != "starts_over" or job["state"] not in LIVE_JOB_STATES):
         reason = checkpoint.get("verdict_reason")
         facts.append(("resume", f"{verdict}: {reason}" if reason else str(verdict)))
     if warning := job.get("resume_warning"):

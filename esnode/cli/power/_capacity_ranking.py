@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 from esnode.cli.power import _capacity_verdict as verdict
 from esnode.cli.power.capacity_screen import _fallback_lines
-from esnode.cli.shared.text import UNKNOWN, fitted, table
+from esnode.cli.shared.text import fitted
+from esnode.display.text import UNKNOWN, table
 from esnode.inputs.errors import shortened_list
 from esnode.power.capacity._outlook import GROWTH_SPEED_RATIO
 from esnode.readings.schemas._capacity import (

@@ -2,10 +2,10 @@
 
 from typing import Literal
 
-from esnode.cli.shared.text import table
 from esnode.display._currents import amperes_text, current_state, meter_notes, meter_title
 from esnode.display.cluster_text import cell_text
 from esnode.display.table import TableStyle
+from esnode.display.text import table
 from esnode.readings.schemas._currents import MeterCurrentsStatus
 from esnode.readings.schemas._meters import MeterCircuit, MeterCircuits
 

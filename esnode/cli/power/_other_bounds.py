@@ -6,8 +6,8 @@ from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
-from esnode.cli.shared.text import table
 from esnode.client import AgentEndpoint
+from esnode.display.text import table
 from esnode.inputs.errors import shortened_list
 from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.capacity._domain_part import Setting

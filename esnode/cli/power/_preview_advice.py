@@ -5,10 +5,10 @@ from math import ceil
 
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import MILLION
-from esnode.cli.power.text import sentence_list
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import Forecast, forecast, gain_over
 from esnode.power.capacity.rack import is_metered, node_slots
+from esnode.sdk._base.text import sentence_list
 from esnode.sdk._forecast.demand import NodeReading, known_demands
 from esnode.sdk._forecast.strict_budget import strict_advice
 

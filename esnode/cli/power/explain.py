@@ -10,7 +10,7 @@ import click
 from esnode._fetch import fetch
 from esnode.cli.power.client import read_power
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
-from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.display._budget_advice import peak_advice
@@ -19,6 +19,7 @@ from esnode.display.cluster_text import cell_text
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
+from esnode.sdk._base.errors import parsing_response
 
 LINE_CHARACTERS = 100
 

@@ -11,19 +11,14 @@ from esnode.cli.cluster.admission import operator_session, with_signing_options
 from esnode.cli.power.client import read_power, with_wait
 from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
-from esnode.cli.shared.options import (
-    confirm,
-    exits_on_error,
-    parsing_response,
-    query_endpoint,
-    with_yes,
-)
+from esnode.cli.shared.options import confirm, exits_on_error, query_endpoint, with_yes
 from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo
 from esnode.inputs import limits
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import load_document
 from esnode.sdk._base.context import fetch_context
+from esnode.sdk._base.errors import parsing_response
 
 FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 

@@ -14,8 +14,7 @@ from cluster.identity.limit_records import LimitAdded
 from esnode.cli.power._other_bounds import with_other_bounds
 from esnode.cli.power.slowdown import _limit_effect
 from esnode.cli.power.text import figures, whole_watts
-from esnode.cli.shared.text import table
-from esnode.display.text import duration
+from esnode.display.text import duration, table
 from esnode.power.admin.budgets import cap_changes, parked_slots
 from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.quantities import percent_text

@@ -12,13 +12,9 @@ import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.html_output import with_html, write_html
-from esnode.cli.shared.options import (
-    control_endpoint,
-    exits_on_error,
-    parsing_response,
-    with_socket,
-)
+from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
 from esnode.cli.shared.text import echo
+from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,9 +15,10 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit,
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import note
 from esnode.cli.shared.remote import require_local
-from esnode.cli.shared.text import UNKNOWN, echo, fitted
+from esnode.cli.shared.text import echo, fitted
 from esnode.config.meters import parse_meters
 from esnode.display.cluster_text import cell_text
+from esnode.display.text import UNKNOWN
 from esnode.drivers.meters.meter import NetworkMeter, empty_status
 from esnode.drivers.meters.spec import MeterSpec
 from esnode.readings.meters import MeterStatus

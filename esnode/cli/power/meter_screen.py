@@ -10,9 +10,9 @@ from typing import NamedTuple, cast
 
 from esnode.cli.power._currents import current_lines, stated_current_lines
 from esnode.cli.power.text import figures
-from esnode.cli.shared.text import UNKNOWN, table
 from esnode.display.cluster_text import cell_text, long_watts, short_duration
 from esnode.display.table import TableStyle
+from esnode.display.text import UNKNOWN, table
 from esnode.readings.schemas._meters import LocalMeter, MeterTotal, PueStatus, SharedMeter
 from esnode.readings.schemas._other_rack import OtherRackPower
 from esnode.readings.schemas.power import NodePowerStatus

@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 
 from cluster.rack.ledger.commands import MILLION, JoinCommand
 from cluster.rack.ledger.layout import change_text
-from esnode.cli.power.text import change_of, figures, name_or, sentence_list, whole_watts
-from esnode.cli.shared.text import UNKNOWN, fitted, table
+from esnode.cli.power.text import change_of, figures, name_or, whole_watts
+from esnode.cli.shared.text import fitted
+from esnode.display.text import UNKNOWN, table
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.quantities import percent_text, watts_text
-from esnode.sdk._base.text import budget_text, parked_warnings
+from esnode.sdk._base.text import budget_text, parked_warnings, sentence_list
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId

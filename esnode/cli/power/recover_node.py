@@ -18,7 +18,8 @@ from esnode.cli.shared.options import (
     with_yes,
 )
 from esnode.cli.shared.plans import final_document, open_operator
-from esnode.cli.shared.text import echo, one_line
+from esnode.cli.shared.text import echo
+from esnode.display.text import one_line
 from esnode.inputs._ranges import expand_names
 from esnode.readings.schemas._migrations import RecoveredJob, RecoveryJob, RecoveryResult
 from esnode.sdk._base.progress import Progress

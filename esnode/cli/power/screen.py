@@ -13,7 +13,6 @@ from cluster.base.structs import replace
 from cluster.rack.domain_ids import is_rack_domain
 from esnode.cli.power.meter_screen import render_meters
 from esnode.cli.power.text import figures, name_or
-from esnode.cli.shared.text import UNKNOWN, at_width
 from esnode.display import fields
 from esnode.display._draw import domain_draw_text, headroom_text
 from esnode.display._node_power import gate_text, limit_author, limit_fault, node_power_label
@@ -33,6 +32,7 @@ from esnode.display.freeze import freeze_line
 from esnode.display.limits import limit_facts
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.display.text import UNKNOWN, at_width
 from esnode.inputs._placeholders import only_name
 from esnode.inputs.errors import shortened_list
 from esnode.power.report._verdict import unmet_faults

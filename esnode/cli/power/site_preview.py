@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 
 from esnode.cli.power._site_advice import budget_advice
 from esnode.cli.power._site_slowdowns import SiteSlowdowns
-from esnode.cli.shared.text import UNKNOWN, fitted, progress_line, table
+from esnode.cli.shared.text import fitted, progress_line
 from esnode.client import AgentEndpoint
 from esnode.display.cluster_text import cell_text
+from esnode.display.text import UNKNOWN, table
 from esnode.inputs.errors import shortened_list
 from esnode.power.site.changes import SiteChange
 from esnode.readings.schemas.power import SitePlanDocument, SiteStep

@@ -19,7 +19,7 @@ from esnode.cli.power.json_names import with_plainer_names
 from esnode.cli.power.screen import render, render_other_rack
 from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.display.cluster_text import Units, colored, plain
 from esnode.display.table import TableStyle
@@ -31,6 +31,7 @@ from esnode.readings.schemas._other_rack import OtherRack, OtherRackPower, Other
 from esnode.readings.schemas.cluster import RackStatus
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -2,9 +2,8 @@
 
 from collections.abc import Sequence
 
-from esnode.cli.shared.text import UNKNOWN, table
 from esnode.display.cluster_text import cell_text
-from esnode.sdk._base.text import sentence_list as sentence_list
+from esnode.display.text import UNKNOWN, table
 
 
 def whole_watts(value: int | float | None) -> str:

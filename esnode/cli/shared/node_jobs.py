@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from esnode.cli.shared.options import note
-from esnode.cli.shared.text import one_line
+from esnode.display.text import one_line
 from esnode.readings._job_states import JobState, Phase
 from esnode.sdk._work.jobs import fetch_cluster_jobs
 

@@ -34,7 +34,6 @@ from esnode.cli.shared.text import echo
 from esnode.config.load import agent_folder, state_directory
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._base import keys
-from esnode.sdk._base.errors import parsing_response as parsing_response
 from esnode.sdk._base.errors import translated
 
 if TYPE_CHECKING:

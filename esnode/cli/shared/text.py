@@ -1,4 +1,4 @@
-"""Terminal output, together with the formatting functions that commands use.
+"""Terminal output.
 
 Text may come from other users or nodes, so control characters are replaced before printing.
 """
@@ -12,44 +12,10 @@ from contextlib import contextmanager
 import click
 
 from esnode.display.text import (
-    COLUMN_GAP,
-    UNKNOWN,
     at_width,
-    duration,
-    labelled,
-    number,
-    one_line,
     printable,
-    sanitize_document,
-    size,
-    table,
-    table_row,
-    wrapped,
 )
 from esnode.runtime.clock import monotonic_seconds
-
-__all__ = [
-    "COLUMN_GAP",
-    "UNKNOWN",
-    "at_width",
-    "duration",
-    "echo",
-    "echo_colored",
-    "echo_document",
-    "echo_progress",
-    "fitted",
-    "labelled",
-    "number",
-    "one_line",
-    "printable",
-    "progress_line",
-    "sanitize_document",
-    "size",
-    "table",
-    "table_row",
-    "terminal_width",
-    "wrapped",
-]  # fmt: skip
 
 _PROGRESS_SECONDS = 10.0
 _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")

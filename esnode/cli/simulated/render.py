@@ -8,10 +8,10 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
-from esnode.cli.shared.text import at_width, table
 from esnode.display import fields
 from esnode.display.columns import ALWAYS
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.display.text import at_width, table
 from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.codec import HistoryLine, describe_event
 from esnode.drivers.simulated.machine import EVENT_NAMES, Machine

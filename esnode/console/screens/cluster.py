@@ -8,8 +8,13 @@ from esnode.console.graphics import Graphic, bar, gauge
 from esnode.console.intents import Route, RowKey, RunCommand, Subject
 from esnode.console.panels import Fact, Facts, Message, Page
 from esnode.console.screens import charts, gpu, jobs
-from esnode.console.screens.common import _draw_of, alert_levels, cap_ignorers, overloaded_racks
-from esnode.console.screens.common import watts_of as watts_of
+from esnode.console.screens.common import (
+    _draw_of,
+    alert_levels,
+    cap_ignorers,
+    overloaded_racks,
+    watts_of,
+)
 from esnode.console.store import STATUS, Unavailable, View
 from esnode.console.table import Table
 from esnode.console.theme import GREEN, MARKS, RED, level_of, marked

@@ -9,9 +9,8 @@ from esnode.console.theme import marked
 from esnode.display import fields
 from esnode.display._no_gpus import no_gpus_text, why_gpus_are_unknown
 from esnode.display.columns import ALWAYS, Column
-from esnode.display.jobs import LIVE_STATES
 from esnode.display.text import UNKNOWN
-from esnode.readings._job_states import Phase
+from esnode.readings._job_states import LIVE_JOB_STATES, Phase
 from esnode.readings.schemas._control import ControlDecision, ControlFeature, ControlStatus
 from esnode.readings.schemas._jobs import JobSummary
 from esnode.readings.schemas.status import GpuStatus
@@ -50,7 +49,7 @@ def page(view: View) -> Page:
     status = view.status
     jobs = listing["jobs"] if (listing := view.read(view.of_node(JOBS))) else None
     control = view.require(view.of_node(CONTROL))
-    running = [job for job in jobs or () if job["state"] in LIVE_STATES]
+    running = [job for job in jobs or () if job["state"] in LIVE_JOB_STATES]
     queued = sum(job["phase"] == Phase.QUEUED for job in jobs or ())
     managed = UNKNOWN if why_gpus_are_unknown(status) else f"{len(status['gpus'])} GPUs managed"
     facts: list[Fact] = [

@@ -27,8 +27,8 @@ from esnode.federation.peers import MigrationPeers
 from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.plan.arbiter import ClaimSource
+from esnode.readings._job_states import LIVE_PHASES
 from esnode.runtime.state_file import StateFile
-from esnode.workloads._model.job import LIVE
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:  # imported on first use, because most agents never calibrate
@@ -286,7 +286,7 @@ class Calibrator:
         # `why_closed` is empty while the node accepts jobs.
         if local_node is not None and not why_closed(self._peers):
             yield f"this node is not drained; run `esnode cluster drain {local_node.name}`"
-        for job in self._work.job_table.held(*LIVE):
+        for job in self._work.job_table.held(*LIVE_PHASES):
             yield f"job {job.name or job.id} is running; stop or migrate it"
         yield from power.hardware.devices.unbounded
         for source in sorted(power.hardware.devices.claim_sources - {ClaimSource.CALIBRATION}):

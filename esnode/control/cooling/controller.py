@@ -45,10 +45,11 @@ from esnode.control.cooling.state_store import (
 )
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import ActionResult, Evidence, Execute, Proposal, Ticket
+from esnode.readings._job_states import Phase
 from esnode.readings.schemas._control import ThermalLimit
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime.state_file import NewerStateFile
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import StopPurpose
 from esnode.workloads._process.process_checks import why_job_protected
 from esnode.workloads.dependencies import JobRefused

@@ -23,8 +23,8 @@ from esnode.federation.discovery import metrics_endpoint_of
 from esnode.federation.node_state import digest
 from esnode.federation.reports import membership_conditions
 from esnode.power.capacity._declared_work import DeclaredWork
+from esnode.readings._job_states import LIVE_PHASES
 from esnode.readings.snapshot import Snapshot
-from esnode.workloads._model.job import LIVE
 
 _DRAINS = (ConditionKind.DRAINED, ConditionKind.SCHEDULER_DRAINED)
 
@@ -100,7 +100,7 @@ def observe_power(components: Components, snapshot: Snapshot) -> None:
     )
     components.power.declared_work = {
         gpu: DeclaredWork(job.spec.load, job.spec.expected_watts)
-        for job in components.work.job_table.held(*LIVE)
+        for job in components.work.job_table.held(*LIVE_PHASES)
         if job.spec
         for gpu in job.gpus
     }

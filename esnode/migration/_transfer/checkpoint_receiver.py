@@ -37,9 +37,10 @@ from esnode.migration.checkpoints.safe_open import TreeLocation
 from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea
 from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
 from esnode.migration.checkpoints.workdir import WorkdirSwap, restore_times, take_back
+from esnode.readings._job_states import Phase
 from esnode.runtime.expiry_file import StoredExpiryClock
 from esnode.workloads._model.ids import JobId, is_job_id
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.job import Owner as JobOwner
 from esnode.workloads._model.retention import ENDED_KEPT_SECONDS
 from esnode.workloads._model.spec import JobSpec

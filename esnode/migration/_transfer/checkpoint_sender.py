@@ -31,8 +31,9 @@ from esnode.migration.checkpoints.safe_open import TreeLocation, opened_folder
 from esnode.migration.checkpoints.server import CheckpointOffer, CheckpointServer
 from esnode.migration.checkpoints.tree import SURVEY_SECONDS, hash_tree, scan_tree
 from esnode.migration.checkpoints.workdir import set_aside
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._process.adapters import AdapterFailed
 from esnode.workloads._process.launch import SENT_WORK, WORK
 from esnode.workloads.manager import WorkloadManager

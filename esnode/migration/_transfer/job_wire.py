@@ -21,13 +21,14 @@ from cluster.rack.migration.messages import (
     WORK_BYTES_MAX,
     printable,
 )
+from esnode.readings._job_states import Phase
 from esnode.readings.uncoded_text import _is_spec_rejection
 from esnode.runtime._user_folders import check_user_files
 from esnode.runtime.decoding import convert
 from esnode.workloads._model.caller import FILES_MAX, caller_process
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.records import JobHistory
 from esnode.workloads._model.spec import JobSpec, newest_field
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_of

@@ -48,8 +48,9 @@ from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration._transfer.job_wire import with_history
 from esnode.migration._transfer.ownership import end_record, handed_record, ownership_token_for
 from esnode.migration._transfer.step_names import step_text
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job
 from esnode.workloads._model.records import StopPurpose
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager

@@ -34,10 +34,11 @@ from esnode.migration._transfer.outbound import (
 )
 from esnode.migration._transfer.ownership import departure_of
 from esnode.migration._transfer.replicas import ReplacementJobs, may_overlap
+from esnode.readings._job_states import Phase
 from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._process.file_versions import Versions, first_lost_script
 from esnode.workloads._process.runnable import named_paths
 from esnode.workloads.dependencies import JobRefused

@@ -30,8 +30,9 @@ from cluster.rack.migration.ownership import (
 )
 from esnode.federation.peers import MigrationPeers
 from esnode.migration._transfer.job_wire import JobTooLarge, decode_job, encode_job
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import (
     AnyRecord,
     Declined,

@@ -30,11 +30,11 @@ from esnode.migration._transfer.replicas import (
     original_of,
     replacement_of,
 )
-from esnode.readings._job_states import ReplacementStage as ReplacementStage
+from esnode.readings._job_states import Phase, ReplacementStage
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime._beat import next_snapshot
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import StopPurpose
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager

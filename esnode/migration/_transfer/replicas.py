@@ -17,8 +17,9 @@ from cluster.base.durable import StorageError
 from cluster.base.structs import dataclass
 from esnode.migration._transfer._failures import COSTLY_FAILURES_MAX
 from esnode.migration._transfer.backoff import backoff_remaining_seconds
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import Result, Submitted
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.state import JobTable, encode_stored_spec

@@ -23,9 +23,10 @@ from esnode.power.capacity._assumptions import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.capacity._calibration import MARGIN_RATIO
 from esnode.power.capacity._forecast import Gain, gain_over
 from esnode.power.capacity._prediction_cache import PredictionCache
-from esnode.power.capacity.comparison import Comparison, Method, _count_until
+from esnode.power.capacity.comparison import Comparison, _count_until
 from esnode.power.capacity.model import NodeDemand, Prediction
 from esnode.power.capacity.rack import Demands, empty_slot_count
+from esnode.readings.schemas._capacity import Method
 
 GAIN_POINTS_MIN = 1
 """A smaller difference is within the model's error."""

@@ -21,7 +21,7 @@ from esnode.power.capacity.rack import (
     spare_watts,
     thinned,
 )
-from esnode.readings.schemas._capacity import Method as Method
+from esnode.readings.schemas._capacity import Method
 
 FULL_SPEED_RATIO = 0.95
 _ROUGH_GPU_STEPS = 12_000

@@ -26,12 +26,13 @@ from cluster.rack.limit_schedule import RackLimit, Window, current_window
 from cluster.rack.units import PowerDomainId
 from esnode.power.controller import PowerController
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
+from esnode.power.report._domain.members import scoped_to
 from esnode.power.report.status_limits import (
     check_caps_within_limit,
     check_draw_within_limit,
     describe_limit,
 )
-from esnode.power.report.status_rack import _draw_of, describe_domain, scoped_to
+from esnode.power.report.status_rack import _draw_of, describe_domain
 from esnode.power.view import _rack_draw_of, observable_configs, power_status_of
 from esnode.readings._domain_draw import complete_watts
 from esnode.readings.codes import EventCode, EventMessage

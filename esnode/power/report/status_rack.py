@@ -24,25 +24,27 @@ from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.report._domain.enforcement import (
     domain_conditions,
     domain_meter,
+    grade,
     grade_detail,
+    grade_reason,
+    metered_watts,
     with_node_names,
 )
-from esnode.power.report._domain.enforcement import grade as grade
-from esnode.power.report._domain.enforcement import grade_reason as grade_reason
-from esnode.power.report._domain.enforcement import metered_watts as metered_watts
-from esnode.power.report._domain.members import is_draw_modelled, report_of, reporting_outside
-from esnode.power.report._domain.members import scoped_to as scoped_to
-from esnode.power.report._domain.members import slots_of as slots_of
+from esnode.power.report._domain.members import (
+    is_draw_modelled,
+    report_of,
+    reporting_outside,
+    scoped_to,
+)
 from esnode.power.report._domain.slots import describe_slots, slot_totals
 from esnode.power.report._domain.unused_watts import (
     absent_names,
     cause_above,
     is_domain_binding,
+    stranded_watts,
     unclaimed_domain_watts,
     usable_domain_watts,
 )
-from esnode.power.report._domain.unused_watts import stranded_watts as stranded_watts
-from esnode.power.report._draw import FRESH_SECONDS as FRESH_SECONDS
 from esnode.power.report._draw import domain_draw, is_fresh
 from esnode.power.report._fallback import describe_fallback, withdraw_if_unwatched
 from esnode.power.report._newcomers import held_note, match_newcomers

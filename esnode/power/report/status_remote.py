@@ -26,11 +26,12 @@ from esnode.power._currents.gauges import metered_pdus
 from esnode.power._currents.mismatch import gossiped_mismatch
 from esnode.power._wiring.signed import NO_WIRING, SignedWiring
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotalTracker
+from esnode.power.report._draw import FRESH_SECONDS
 from esnode.power.report._fallback import fallback_limits, gossiped_fallbacks
 from esnode.power.report._fixed_racks import FixedRack
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, PowerStatus, RowFact
-from esnode.power.report.status_rack import FRESH_SECONDS, describe_domain
+from esnode.power.report.status_rack import describe_domain
 from esnode.readings._domain_draw import complete_watts
 from esnode.readings._feedback import feedback_source
 from esnode.readings.schemas._rack_power import RackPowerStatus

@@ -14,7 +14,8 @@ import trio
 from esnode.kubernetes.client import Object
 from esnode.schedulers.kubernetes import objects
 from esnode.schedulers.kubernetes.api import NodeApi
-from esnode.schedulers.model import SchedulerError, SchedulerJob
+from esnode.schedulers.model import SchedulerError
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 _MINIMUM = "kai.scheduler/batch-min-member"
 _RENDEZVOUS = re.compile(r"nnodes|num[_-](?:machines|nodes)|rdzv|master[_-]addr|world_size", re.I)

@@ -17,15 +17,8 @@ from esnode.schedulers.kubernetes import _gpu_sharing, objects
 from esnode.schedulers.kubernetes._kai_gangs import KaiGangs
 from esnode.schedulers.kubernetes.api import NodeApi
 from esnode.schedulers.kubernetes.objects import DRAIN_TAINT, HEADROOM, MIGRATION_TAINT, OPT_IN
-from esnode.schedulers.model import (
-    Headroom,
-    Migration,
-    Reason,
-    SchedulerError,
-    SchedulerJob,
-    SchedulerNode,
-    Step,
-)
+from esnode.schedulers.model import Headroom, Migration, Reason, SchedulerError, SchedulerNode, Step
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 CONDITION = "EsnodeDrained"
 PAGE_SIZE = 100

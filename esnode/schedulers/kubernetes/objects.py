@@ -11,7 +11,8 @@ from datetime import datetime
 
 from esnode.drivers.pod_resources import GPU_RESOURCE
 from esnode.kubernetes.client import Object
-from esnode.schedulers.model import SchedulerJob, parse_power_limit, parse_power_reserve
+from esnode.schedulers.model import parse_power_limit, parse_power_reserve
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 OPT_IN = "esnode.io/migrate"
 POWER_LIMIT = "esnode.io/gpu-power-limit"

@@ -18,14 +18,7 @@ from cluster.rack.migration.messages import printable
 from esnode.config import Config
 from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.clock import unix_seconds
-from esnode.schedulers.model import (
-    Headroom,
-    Migration,
-    Reason,
-    SchedulerError,
-    SchedulerJob,
-    SchedulerNode,
-)
+from esnode.schedulers.model import Headroom, Migration, Reason, SchedulerError, SchedulerNode
 from esnode.schedulers.slurm.client import SlurmClient
 from esnode.schedulers.slurm.comments import (
     parse_options,
@@ -44,6 +37,7 @@ from esnode.schedulers.slurm.records import (
 )
 from esnode.schedulers.slurm.requeue import Requeuer, obstacle_of, rival_of
 from esnode.schedulers.slurm.weight import NodeWeight
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 RELIST_POLLS = 10
 """Jobs are read again this rarely while the node's allocation is stable."""

@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import Struct, structs
 
 from esnode.config import values
+from esnode.inputs.errors import BadValue
 from esnode.inputs.reserve import AUTO, Reserve
 from esnode.schedulers.model import SchedulerError, parse_power_limit, parse_power_reserve
 from esnode.schedulers.slurm.signals import NAMES, CheckpointSignal, parse_signal
@@ -44,13 +45,13 @@ class JobOptions(Struct, frozen=True, kw_only=True):
 
 def _parse_signal(text: str) -> CheckpointSignal | None:
     if (signal := parse_signal(text)) is None and text.lower() != "none":
-        raise values.BadValue(f"must be one of {', '.join(NAMES)} or none; B: selects the shell")
+        raise BadValue(f"must be one of {', '.join(NAMES)} or none; B: selects the shell")
     return signal
 
 
 def _parse_grace(text: str) -> float:
     if not 0 <= (seconds := values.parse_duration_seconds(text)) <= GRACE_SECONDS_MAX:
-        raise values.BadValue(f"must be at most {GRACE_SECONDS_MAX:g}s")
+        raise BadValue(f"must be at most {GRACE_SECONDS_MAX:g}s")
     return seconds
 
 
@@ -70,11 +71,11 @@ def parse_options(comment: str) -> JobOptions:
             continue  # bad watts must not block a migration; see `parse_power_option`
         try:
             if name in given:
-                raise values.BadValue("is given twice")
+                raise BadValue("is given twice")
             if name not in _PARSERS:
-                raise values.BadValue(f"is unknown; use {', '.join(_PARSERS)}, power, reserve")
+                raise BadValue(f"is unknown; use {', '.join(_PARSERS)}, power, reserve")
             given[name] = _PARSERS[name]("true" if option[2] is None else option[2])
-        except values.BadValue as error:
+        except BadValue as error:
             raise SchedulerError(f"{option[0][:40]!r} in the job's comment {error}") from None
     handles_signal = bool(given.get("signal", given.get("migrate")))
     return JobOptions(

@@ -8,8 +8,8 @@ from esnode.sdk._base.errors import InvalidRequest
 
 if TYPE_CHECKING:
     # Re-exported for annotations: the CLI may not import the modules that sign.
-    from cluster.identity.credentials import OperatorCredentials as OperatorCredentials
-    from cluster.identity.enrolment import AuthorityKeys as AuthorityKeys
+    from cluster.identity.credentials import OperatorCredentials
+    from cluster.identity.enrolment import AuthorityKeys
 
 
 def config_home() -> Path:

@@ -33,7 +33,6 @@ from esnode.sdk._work.jobs import TRACE_SECONDS, fetch_job
 WHEREABOUTS_SCHEMA = "esnode.job_whereabouts/"
 EPOCHS_AHEAD = 1000
 """Added to the highest known epoch, in case offline nodes migrated the job further."""
-OWNING_PHASES = OPEN_PHASES
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -133,7 +132,7 @@ def _check_owners_off(document: JobWhereabouts, off: tuple[str, ...]) -> set[str
     nodes |= {other["node"]: _Holder(other["name"], bool(other["trouble"])) for other in others}
     off_ids = {node for text in off for node in _find_nodes(nodes, text)}
     for other in others:
-        if other["phase"] in OWNING_PHASES:
+        if other["phase"] in OPEN_PHASES:
             owner_text = f"{other['name']} owns the job ({other['phase']})"
             raise Rejected(f"{owner_text}; nothing to reclaim")
         if other["phase"] == Phase.ENDED:

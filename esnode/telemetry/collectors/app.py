@@ -6,8 +6,9 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
 from esnode.readings.app import AppReading, display_url, owner_from_url
-from esnode.telemetry.collectors.app_dialects import ScrapedSample, is_of_interest, read_samples
+from esnode.telemetry.collectors.app_dialects import is_of_interest, read_samples
 from esnode.telemetry.collectors.app_http import BODY_LIMIT_BYTES, TIMEOUT_SECONDS, Scraper
+from esnode.telemetry.collectors.app_series import ScrapedSample
 from esnode.telemetry.collectors.base import CollectFailed, Discovery
 
 _LINE_START = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*(?=[{ \t])")

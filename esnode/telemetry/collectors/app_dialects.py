@@ -15,9 +15,7 @@ from dataclasses import field
 from cluster.base.structs import dataclass, replace
 from esnode.readings.app import AppReading, LatencyTotal, TokenCount
 from esnode.readings.host import Absence
-from esnode.telemetry.collectors.app_series import COUNT_MAX as COUNT_MAX
-from esnode.telemetry.collectors.app_series import ScrapedSample as ScrapedSample
-from esnode.telemetry.collectors.app_series import disjoint_series
+from esnode.telemetry.collectors.app_series import ScrapedSample, disjoint_series
 
 PROMPT = "prompt"
 GENERATION = "generation"

@@ -3,9 +3,10 @@
 import os
 from collections.abc import Iterable
 
+from esnode.readings._job_states import Phase
 from esnode.readings.schemas._jobs import JobConflict
 from esnode.workloads._model.caller import CallerProcess, caller_process
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import Result
 from esnode.workloads._model.spec import JobSpec
 

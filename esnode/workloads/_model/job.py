@@ -9,8 +9,7 @@ import re
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings._job_states import LIVE_PHASES, OWNED_PHASES
-from esnode.readings._job_states import Phase as Phase
+from esnode.readings._job_states import LIVE_PHASES, OWNED_PHASES, Phase
 from esnode.readings.uncoded_text import start_error
 from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence
 from esnode.workloads._model.ids import JobId
@@ -23,10 +22,6 @@ class InvalidJobTransition(Exception):
     """A journal record is inconsistent with the job's current state."""
 
 
-HELD = OWNED_PHASES
-"""Phases in which this node owns the job."""
-LIVE = LIVE_PHASES
-"""Phases in which the job may have processes on this node."""
 _CANNOT_START = "cannot start: "
 
 
@@ -207,12 +202,12 @@ class Job:
     @property
     def is_held(self) -> bool:
         """Whether this node owns the job."""
-        return self.phase in HELD
+        return self.phase in OWNED_PHASES
 
     @property
     def is_live(self) -> bool:
         """Whether the job may have processes on this node."""
-        return self.phase in LIVE
+        return self.phase in LIVE_PHASES
 
     @property
     def name(self) -> str:

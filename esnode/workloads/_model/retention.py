@@ -16,10 +16,11 @@ import trio
 from cluster.base.durable import StorageError
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
+from esnode.readings._job_states import Phase
 from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.expiry_clock import ExpiryClock
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job
 from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.records import JobExpired
 from esnode.workloads._model.state import JobTable

@@ -8,9 +8,9 @@ from typing import Any, cast
 from cluster.base.ids import parse_node_name, parse_rack
 from cluster.base.structs import replace
 from esnode._instrument.esnode_hook.shell_command import drops_added_arguments
-from esnode.config.values import BadValue, format_duration
+from esnode.config.values import format_duration
 from esnode.inputs.documents import decode_text, parse_yaml
-from esnode.inputs.errors import ERRORS_MAX, BadDocument, first_errors, shortened
+from esnode.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_errors, shortened
 from esnode.inputs.limits import check_size
 from esnode.inputs.names import parse_name
 from esnode.readings.schemas._job_spec import SpecDocument

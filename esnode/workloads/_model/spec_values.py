@@ -4,9 +4,9 @@ import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 
-from esnode.config.values import BadValue, parse_boolean, parse_text, parse_url
+from esnode.config.values import parse_boolean, parse_text, parse_url
 from esnode.inputs import quantities
-from esnode.inputs.errors import shortened
+from esnode.inputs.errors import BadValue, shortened
 from esnode.inputs.names import fold_name
 from esnode.inputs.scalars import scalar_text
 from esnode.workloads._model.own_port import stored_url

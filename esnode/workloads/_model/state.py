@@ -15,11 +15,12 @@ from dataclasses import asdict, fields
 from typing import Any, TypeVar
 
 from cluster.base.structs import replace
-from esnode.config.values import BadValue
+from esnode.inputs.errors import BadValue
+from esnode.readings._job_states import LIVE_PHASES, OWNED_PHASES, Phase
 from esnode.readings.schemas._job_spec import SpecDocument
 from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, LIVE, InvalidJobTransition, Job, Owner, Phase
+from esnode.workloads._model.job import InvalidJobTransition, Job, Owner
 from esnode.workloads._model.records import (
     AnyRecord,
     Cancelled,
@@ -235,12 +236,12 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
                 reason="",
             )
         case StopRequested():
-            _check_phase(job, "be stopped", *LIVE)
+            _check_phase(job, "be stopped", *LIVE_PHASES)
             if job.is_cancelled:
                 raise InvalidJobTransition(f"job {job.id} is cancelled already")
             return replace(job, phase=Phase.STOPPING, stop=record, reason=record.reason)
         case Stopped():
-            _check_phase(job, "be requeued", *LIVE)
+            _check_phase(job, "be requeued", *LIVE_PHASES)
             return replace(
                 job,
                 phase=Phase.QUEUED,
@@ -260,7 +261,7 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
                 tokens=_added(job.tokens, record.tokens),
             )
         case Ended():
-            _check_phase(job, "end", *HELD)
+            _check_phase(job, "end", *OWNED_PHASES)
             is_cancelled = record.is_final and not job.is_live
             return replace(
                 job,
@@ -340,7 +341,7 @@ def _reassigned(job: Job, record: Reclaimed | ReclaimedByPeer) -> Job:
         raise InvalidJobTransition(f"job {job.id} is already at epoch {job.epoch}")
     if isinstance(record, ReclaimedByPeer):
         if not job.is_resumable:  # resuming a reclaimed job would start a second copy
-            _check_phase(job, "be reassigned", *HELD, Phase.HANDED)
+            _check_phase(job, "be reassigned", *OWNED_PHASES, Phase.HANDED)
         return replace(
             job,
             epoch=record.epoch,

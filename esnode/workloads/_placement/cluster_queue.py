@@ -16,8 +16,9 @@ import msgspec
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration._queue_rules import QueueRules
+from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import LIVE, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._model.user_limits import gpus_text
 from esnode.workloads._placement.decisions import QueueStanding
@@ -139,7 +140,7 @@ class ClusterQueue:
         left_out = frozenset(job.id for job in reserved).union(waiting_for_folders(job_table))
         self._regroup(job_table, left_out, now)
         self._pass_over_stalled(now)
-        placed = {job.id: job for job in (*reserved, *job_table.held(*LIVE))}
+        placed = {job.id: job for job in (*reserved, *job_table.held(*LIVE_PHASES))}
         report = msgspec.structs.replace(
             describe_capacity(machine, placed.values(), now, is_open=self.is_open()),
             last_starts=self._last_starts,

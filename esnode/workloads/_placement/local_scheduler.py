@@ -12,12 +12,13 @@ from dataclasses import field
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
+from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.readings.schemas._jobs import GpuModelSpeed, JobExplanation
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.holders import users_of
 from esnode.workloads._inventory.workloads import Workload, list_workloads
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import LIVE, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import retry_in_seconds
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._placement.cluster_hooks import ClusterHooks
@@ -344,7 +345,7 @@ class LocalScheduler:
 
     def machine(self, job_table: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
         """Build the node's capacity from telemetry and job allocations."""
-        jobs = (*job_table.held(*LIVE), *self.kept.values())
+        jobs = (*job_table.held(*LIVE_PHASES), *self.kept.values())
         workloads = self.workloads(snapshot)
         machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node(), workloads)
         # Ignore future timestamps, which predate a backward clock step.

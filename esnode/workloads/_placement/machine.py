@@ -11,12 +11,13 @@ from collections.abc import Mapping, Sequence
 from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import ConditionKind
 from esnode.readings._gpu_capabilities import LimitControl
+from esnode.readings._job_states import OWNED_PHASES, Phase
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry._first_readings import unread_gpus
 from esnode.workloads._inventory.holders import describe_holders
 from esnode.workloads._inventory.workloads import Workload, list_workloads
-from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._placement.topology import groups_of
 from esnode.workloads.scheduler._gpu_speed import unlisted_peak
@@ -306,7 +307,7 @@ def extra_watts(job_table: JobTable, snapshot: Snapshot | None) -> int:
     lowest = min((limit for limit in limits if limit is not None), default=None)
     if lowest is None:
         return 0
-    specs = [job.spec for job in job_table.held(*HELD) if job.spec is not None]
+    specs = [job.spec for job in job_table.held(*OWNED_PHASES) if job.spec is not None]
     gpu_watts = sum(
         max(0.0, spec.minimum_watts - lowest) * spec.gpu_count
         for spec in specs

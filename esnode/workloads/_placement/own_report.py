@@ -6,8 +6,8 @@ from itertools import islice, zip_longest
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration._queue_rules import QueueRules
-from esnode.readings._job_states import GpuAvailability
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.readings._job_states import GpuAvailability, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.outcome import retry_in_seconds
 from esnode.workloads._model.spec import JobSpec, stopping_seconds
 from esnode.workloads._placement.machine import resource_request_of

@@ -23,7 +23,6 @@ import msgspec
 from cluster.base.files import CredentialsError, replace_file
 from esnode._instrument import HookStatus
 from esnode._instrument.esnode_hook.saved_files import LOG_FILE, saved_files
-from esnode._instrument.esnode_hook.saved_files import SCANNED_FILES_MAX as SCANNED_FILES_MAX
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import CheckpointOutcome

@@ -6,11 +6,11 @@ from pathlib import PurePath
 
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.messages import printable
+from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime._user_folders import check_user_files, files_deadline, hung_folders, reach
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import LIVE, Phase
 from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.state import JobTable
@@ -22,7 +22,7 @@ _POLL_SECONDS = 5.0
 async def watch_folders(journal: JobJournal) -> None:
     """Visit the running jobs' folders until cancelled, because nothing else may do so."""
     while True:
-        specs = [job.spec for job in journal.table.held(*LIVE) if job.spec]
+        specs = [job.spec for job in journal.table.held(*LIVE_PHASES) if job.spec]
         for folder in sorted({folder for spec in specs for folder in _folders_of(spec)}):
             with files_deadline(_POLL_SECONDS):
                 await check_user_files(reach, folder)

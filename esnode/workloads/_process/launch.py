@@ -48,7 +48,6 @@ from esnode.workloads._model.variable_names import with_real_names
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
 from esnode.workloads._process.gpu_environment import gpu_environment
-from esnode.workloads._process.gpu_environment import visible_devices as visible_devices
 from esnode.workloads._process.inheritance import Inheritance
 from esnode.workloads._process.ports import MASTER_VARIABLES, on_own_port
 from esnode.workloads._process.resume_arguments import resume_launch

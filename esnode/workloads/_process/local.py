@@ -30,6 +30,7 @@ from esnode.workloads import supervisor
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
+from esnode.workloads._model.own_port import PORT_VARIABLE
 from esnode.workloads._model.records import Result
 from esnode.workloads._process import cgroups, launch, processes
 from esnode.workloads._process.adapters import (
@@ -52,7 +53,7 @@ from esnode.workloads._process.leftovers import (
 )
 from esnode.workloads._process.multiplexers import create_socket_directory, remove_socket_directory
 from esnode.workloads._process.output import mark_epoch, output_size
-from esnode.workloads._process.ports import PORT_VARIABLE, JobPorts
+from esnode.workloads._process.ports import JobPorts
 from esnode.workloads._process.resume_arguments import added_arguments
 from esnode.workloads._process.signal_handlers import flatten, process_tree
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from esnode.workloads._model.gpu_options import _after
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.own_port import PORT_VARIABLE as PORT_VARIABLE
+from esnode.workloads._model.own_port import PORT_VARIABLE
 
 MASTER_VARIABLES = ("MASTER_PORT", "PET_MASTER_PORT")
 _PORTS = range(20000, 29000)

@@ -11,8 +11,9 @@ from typing import Annotated
 
 import msgspec
 
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads.supervisor._interactive import (
     END_FILE,
     INPUT_BYTES_MAX,

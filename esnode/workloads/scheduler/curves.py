@@ -11,8 +11,7 @@ from functools import lru_cache
 
 from cluster.base.structs import dataclass
 from esnode.power.capacity.demand import BUSY_RATIO
-from esnode.readings._speed_curves import DEFAULT, LOAD_CURVES
-from esnode.readings._speed_curves import Curve as Curve
+from esnode.readings._speed_curves import DEFAULT, LOAD_CURVES, Curve
 from esnode.readings.interpolation import interpolate
 
 

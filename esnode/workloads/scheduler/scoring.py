@@ -18,8 +18,7 @@ from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
 from esnode.workloads.scheduler._job_curve import job_curve
-from esnode.workloads.scheduler._model_choice import SPEED_WEIGHTS as SPEED_WEIGHTS
-from esnode.workloads.scheduler._model_choice import demand_watts, gpu_work
+from esnode.workloads.scheduler._model_choice import SPEED_WEIGHTS, demand_watts, gpu_work
 from esnode.workloads.scheduler.filters import Fit
 from esnode.workloads.scheduler.machine import NodeCapacity
 from esnode.workloads.scheduler.request import ResourceRequest

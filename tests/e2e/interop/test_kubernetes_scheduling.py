@@ -11,6 +11,7 @@ import pytest
 import trio
 import yaml
 
+from cluster.rack.migration.causes import Cause
 from esnode.config import KEYS
 from esnode.kubernetes.client import KubernetesClient
 from esnode.kubernetes.pods import PodWatch
@@ -19,7 +20,7 @@ from esnode.runtime.clock import unix_seconds
 from esnode.schedulers.kubernetes.api import ApiError, NodeApi
 from esnode.schedulers.kubernetes.backend import KubernetesBackend
 from esnode.schedulers.kubernetes.objects import has_condition, taints_of
-from esnode.schedulers.model import Cause, Headroom, Migration, Reason, SchedulerError, Step
+from esnode.schedulers.model import Headroom, Migration, Reason, SchedulerError, Step
 from tests.support.builders.profiles import ALWAYS, policy
 from tests.support.fakes import kubelets
 from tests.support.harness.agents import REPOSITORY, running_agent, wait_until

@@ -8,9 +8,10 @@ import sys
 import pytest
 import trio
 
+from cluster.rack.migration.causes import Cause
 from esnode.config import Config
 from esnode.runtime.clock import unix_seconds
-from esnode.schedulers.model import Cause, Headroom, Migration, Reason, SchedulerError, Step
+from esnode.schedulers.model import Headroom, Migration, Reason, SchedulerError, Step
 from esnode.schedulers.slurm.backend import SlurmBackend
 from esnode.schedulers.slurm.client import SlurmClient
 from esnode.schedulers.slurm.records import NodeRecord, expand

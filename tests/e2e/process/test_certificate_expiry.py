@@ -10,7 +10,8 @@ import pytest
 
 from cluster.base.ids import RackId
 from cluster.identity.credentials import load_operator, save_issuer
-from cluster.identity.enrolment import INVITE_LIFETIME_DAYS, InviteOptions, issue_invite
+from cluster.identity.enrolment import InviteOptions, issue_invite
+from cluster.identity.templates import INVITE_LIFETIME_DAYS
 from cluster.identity.tokens import format_token
 from esnode.runtime.clock import unix_seconds
 from tests.support.harness.agents import wait_until

@@ -9,8 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from esnode.readings._job_states import Phase
 from esnode.workloads._inventory.gpu_contexts import GpuContexts
-from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import StopPurpose
 from tests.support.harness.cooling_bench import MOVABLE, OWNER, CoolingBench
 

@@ -16,9 +16,9 @@ from esnode.migration._transfer import outbound_manager as moving
 from esnode.migration._transfer.outbound import CheckpointProvider, OutboundMigration
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.power.gate import PowerGate
+from esnode.readings._job_states import Phase
 from esnode.workloads import manager
 from esnode.workloads._inventory.metering import JobMeter
-from esnode.workloads._model.job import Phase
 from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.records import StopPurpose, StopRequested
 from esnode.workloads._placement.decisions import ScheduledStart, SchedulingResult

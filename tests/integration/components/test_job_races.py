@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Phase
+from esnode.workloads._model.job import InvalidJobTransition
 from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.records import Starting, StopPurpose, Submitted
 from esnode.workloads.dependencies import JobRefused

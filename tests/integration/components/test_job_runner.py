@@ -16,11 +16,12 @@ from structlog.testing import capture_logs
 
 from cluster.base.durable import StorageError
 from esnode.power.gate import PowerGate
+from esnode.readings._job_states import Phase
 from esnode.runtime._oom import count_oom_kills
 from esnode.workloads._inventory.metering import JobUsage
 from esnode.workloads._model import retention
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.outcome import attempt_end_record
 from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose

@@ -6,8 +6,9 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from esnode._cluster_jobs.recovery.backups import JobBackup, backup_of
 from esnode.migration._transfer.job_wire import encode_job
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.records import Result
 from esnode.workloads._model.spec import JobSpec
 

@@ -1,6 +1,7 @@
 """Defines a job that is running on the local node, as input for tests."""
 
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec import JobSpec
 from tests.support.builders.job_records import JOB
 

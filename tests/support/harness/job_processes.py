@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from cluster.base.files import replace_file
+from esnode.readings._job_states import Phase
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads._model.ids import make_job_id
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._process import cgroups, processes
 from esnode.workloads._process.adapters import AttemptStatus, JobAllocation

@@ -12,12 +12,13 @@ from esnode.aiops.model import Observation
 from esnode.aiops.rates import CounterRates
 from esnode.aiops.sampling import sample_gpus
 from esnode.power.capacity.uncapped_draw import UncappedDraws
+from esnode.readings._job_states import Phase
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.interpolation import interpolate
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.pace_tracker import PaceTracker
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads.document import JobView

@@ -2,16 +2,10 @@
 
 import random
 
-from cluster.rack.actuator import Actuator
+from cluster.rack.actuator import Actuator, GateClosed, GateOpened
 from cluster.rack.ledger.commands import BudgetSet
 from cluster.rack.power import RackPower
-from cluster.rack.power_effects import (
-    GateClosed,
-    GateOpened,
-    PersistEntry,
-    SendMessage,
-    SetCap,
-)
+from cluster.rack.power_effects import PersistEntry, SendMessage, SetCap
 from cluster.rack.rows import PowerDemand
 from tests.support.harness import ledger_bench
 from tests.support.harness.ledger_bench import DOMAIN_ID, FLOOR_WATTS, NOW, A, B, C, founded_log

@@ -10,13 +10,14 @@ from esnode.aiops.engine import Context, Engine
 from esnode.aiops.model import Cause
 from esnode.drivers.simulated import changes, readout
 from esnode.drivers.simulated.machine import CoolingSet, Created, LimitSet, Load, LoadSet
+from esnode.readings._job_states import Phase
 from esnode.readings.gpu_detail import GpuDetail, GpuLink
 from esnode.readings.hardware import RdmaPortReading, RdmaReading
 from esnode.readings.host import CpuReading, PressureReading
 from esnode.readings.pods import PodEvent
 from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState, InterfaceUsage, RatesState, Snapshot
 from esnode.telemetry.events.state import HardwareEvent
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.records import StopPurpose, StopRequested
 
 STEP_SECONDS = 5

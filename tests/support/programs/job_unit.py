@@ -9,7 +9,8 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._process import cgroups
 from esnode.workloads._process.local import LocalProcesses

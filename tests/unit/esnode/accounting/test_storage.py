@@ -12,8 +12,7 @@ from esnode.accounting.meter import UsageMeter
 from esnode.accounting.store import FILE_NAME, HOURS_MAX, UsageStore
 from esnode.accounting.usage import Bucket, Consumer, Rates, Usage, UsageQuery
 from esnode.readings.snapshot import NodePower, PowerState
-from esnode.schedulers.jobs import TrackedJob
-from esnode.schedulers.model import SchedulerJob
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob, TrackedJob
 from esnode.workloads._inventory.workloads import Workload
 from tests.support.harness.usage import GPU, HOUR, START, UsageNode, slurm, stored_node
 

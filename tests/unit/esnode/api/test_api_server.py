@@ -8,10 +8,11 @@ import structlog
 import trio
 
 from esnode.api.connection import Client
-from esnode.api.metrics import Receive, Scope, Send, with_metrics
+from esnode.api.metrics import with_metrics
 from esnode.api.node import make_app
 from esnode.api.server import Server, _client_key
 from esnode.api.snapshot_cache import SnapshotCache
+from esnode.api.web import Receive, Scope, Send
 from tests.support.builders.boards import standalone_cluster_parts
 from tests.support.fakes.http_servers import RESET, all_of, serving, wait_for_no_connections
 

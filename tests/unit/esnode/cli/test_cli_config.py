@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from esnode.cli import cli
-from esnode.cli.config import SETS
 from esnode.config import KEYS
+from esnode.config.metric_sets import SETS
 from tests.support.builders.config_files import write
 
 

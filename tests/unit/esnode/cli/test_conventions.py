@@ -12,10 +12,10 @@ from esnode import client
 from esnode.cli import SECTIONS, cli
 from esnode.cli.cluster.health import WARNING_CODES
 from esnode.cli.shared.groups import CommandGroup
-from esnode.cli.shared.text import table_row
 from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_note
 from esnode.display.cluster_text import utc_time
+from esnode.display.text import table_row
 from esnode.federation import status_warnings
 from esnode.runtime.clock import unix_seconds
 from tests.support.fakes.agent_api import fake_agent

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from esnode.config.sockets import SshTarget, parse_ssh_url
-from esnode.config.values import BadValue
+from esnode.inputs.errors import BadValue
 
 
 @pytest.mark.parametrize(

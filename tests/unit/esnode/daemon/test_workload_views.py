@@ -16,8 +16,8 @@ from esnode.policy.job_limit_plan import plan_limits
 from esnode.readings.gpu import GpuProcess, ProcessOwner
 from esnode.readings.work import Allocation, AllocationReading, WorkReading
 from esnode.runtime.clock import unix_seconds
-from esnode.schedulers.model import SchedulerJob
 from esnode.telemetry.collectors.allocations import JobFilesCollector
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 from tests.support.builders.job_records import JOB, NOW, SPEC, ended, starting, submitted
 from tests.support.builders.samples import sample, source
 from tests.support.harness.ticked_agent import GPU, IDLE_GPU, MIB, TickedAgent

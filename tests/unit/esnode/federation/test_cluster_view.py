@@ -9,8 +9,9 @@ import trio.testing
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeName, RackId
 from cluster.rack.report import NodeReport, encode_report
+from esnode.federation._rack_reader import DETAIL_SECONDS
 from esnode.federation.stats import _state_ages
-from esnode.federation.view import DETAIL_SECONDS, VIEWS_SECONDS, ClusterView
+from esnode.federation.view import VIEWS_SECONDS, ClusterView
 from tests.support.builders.asked_host import AskedHost, place, report
 from tests.support.builders.cluster_known import R01, R02, known, member, node_id
 

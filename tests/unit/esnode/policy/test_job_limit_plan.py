@@ -14,16 +14,17 @@ from esnode._cluster_jobs.queries.job_speed import estimate_speed
 from esnode.api.jobs import describe_power_cap
 from esnode.migration._transfer.job_wire import encode_job
 from esnode.policy.job_limit_plan import has_left, plan_limits
+from esnode.readings._job_states import Phase
 from esnode.readings.gpu import GpuProcess
 from esnode.readings.sample import Reading, Sample, SourceStatus
 from esnode.readings.snapshot import GpuJob
 from esnode.readings.work import Allocation, AllocationReading
-from esnode.schedulers.jobs import JobTable, TrackedJob
-from esnode.schedulers.model import SchedulerJob
+from esnode.schedulers.jobs import JobTable
 from esnode.schedulers.slurm.comments import parse_options, parse_power_option
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob, TrackedJob
 from esnode.workloads._inventory.workloads import Workload, list_workloads
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.spec_parser import SpecRefused, read_spec
 from esnode.workloads._model.state import decode_stored_spec, encode_stored_spec
 from esnode.workloads.manager import WorkloadManager

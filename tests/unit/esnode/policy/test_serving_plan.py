@@ -20,11 +20,10 @@ from esnode.readings.app import TokenCount
 from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading, ProcessOwner
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import AppState, GpuJob, GpuJobs, GpuState, Snapshot
-from esnode.schedulers.jobs import TrackedJob
 from esnode.schedulers.kubernetes.objects import job_of
-from esnode.schedulers.model import SchedulerJob
 from esnode.schedulers.slurm.comments import parse_options, parse_reserve_option
 from esnode.workloads._inventory.current import Inventory
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob, TrackedJob
 from esnode.workloads._inventory.workloads import Workload, list_workloads
 from esnode.workloads._model.spec_parser import SpecRefused, spec_of
 from esnode.workloads._model.state import decode_stored_spec, encode_stored_spec

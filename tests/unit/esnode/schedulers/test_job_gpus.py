@@ -9,7 +9,7 @@ import pytest
 from esnode.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
 from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState, Snapshot
 from esnode.schedulers.jobs import JobTable
-from esnode.schedulers.model import SchedulerJob
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 from tests.support.builders.samples import bare_gpu
 
 

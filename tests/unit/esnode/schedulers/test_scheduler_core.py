@@ -14,6 +14,7 @@ import trio
 
 from cluster.base.codec import decode_document
 from cluster.base.structs import replace
+from cluster.rack.migration.causes import Cause
 from esnode._cluster_jobs.queries.listing_wire import (
     ListedJob,
     decode_job_list,
@@ -22,14 +23,15 @@ from esnode._cluster_jobs.queries.listing_wire import (
 )
 from esnode.config import KEYS, Config
 from esnode.config.scheduler_keys import foreign_job_classes
-from esnode.config.values import BadValue
 from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.inputs.errors import BadValue
 from esnode.readings.thermal_severity import ThermalLevel
 from esnode.schedulers import decisions
 from esnode.schedulers.decisions import Conditions
 from esnode.schedulers.migrator import Migrator
-from esnode.schedulers.model import Cause, SchedulerError, SchedulerJob
+from esnode.schedulers.model import SchedulerError
 from esnode.schedulers.rack import NodeReport, RackCoordinator
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob
 
 
 def job(**fields):

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
+from cluster.rack.migration.causes import Cause
 from esnode.config import Config
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.cooling.policy import SavedGpuThermalState
 from esnode.schedulers.decisions import drain_reason
 from esnode.schedulers.health import NodeHealth
-from esnode.schedulers.model import Cause
 from tests.support.builders.snapshots import rich_snapshot
 
 

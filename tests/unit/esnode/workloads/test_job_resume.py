@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from esnode._cluster_jobs.queries.listing_wire import listed
-from esnode.workloads._model.job import Phase
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.records import (
     ReclaimedByPeer,
     Result,

@@ -14,7 +14,7 @@ from esnode.api.names.audience import Audience
 from esnode.api.names.series import scrape_without_names
 from esnode.config import Config
 from esnode.config.name_access import parse_viewer
-from esnode.config.values import BadValue
+from esnode.inputs.errors import BadValue
 from esnode.metrics.render import escape_label
 from esnode.readings._routes.table import ROUTES
 from tests.support.harness.agents import REPOSITORY

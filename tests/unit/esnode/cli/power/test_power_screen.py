@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from esnode.cli.power.gate import evaluate_gate
 from esnode.cli.power.screen import render
 from esnode.cli.power.wizard import prompt_rack_spec
 from esnode.display.table import TableStyle
 from esnode.power._mode import NOT_SET
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.explanation import explain
+from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec
 from esnode.sdk._base.context import PowerContext
 from tests.support.builders.power_documents import (

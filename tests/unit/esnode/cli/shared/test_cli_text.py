@@ -9,7 +9,8 @@ from click.testing import CliRunner
 from esnode.api.status import describe
 from esnode.cli import cli
 from esnode.cli.live import at_size
-from esnode.cli.shared.text import echo_colored, printable, table, wrapped
+from esnode.cli.shared.text import echo_colored
+from esnode.display.text import printable, table, wrapped
 from esnode.readings.snapshot import Snapshot
 from tests.support.fakes.agent_api import fake_agent
 

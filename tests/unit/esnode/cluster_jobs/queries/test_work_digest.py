@@ -8,7 +8,8 @@ import pytest
 from cluster.base.structs import replace
 from esnode._cluster_jobs.queries.listing_wire import listed
 from esnode._cluster_jobs.queries.work_digest import without_start_up_speed, work_digest
-from esnode.workloads._model.job import Job, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads.document import JobView
 from tests.support.builders.job_records import JOB, SPEC
 

@@ -24,7 +24,7 @@ from esnode._cluster_jobs.recovery.backups import BACKUP_RPC, CLOSINGS_RPC, enco
 from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor
 from esnode._cluster_jobs.recovery.recovery import BACKUPS_RPC, HeldBackup, RecoveryPlanner
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.workloads._model.job import Phase
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.records import Result, StopPurpose, StopRequested
 from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job, stopped

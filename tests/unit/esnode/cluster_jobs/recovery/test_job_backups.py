@@ -25,8 +25,8 @@ from esnode._cluster_jobs.recovery.backups import (
     public_refusal,
     recovery_records,
 )
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence
-from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import Result
 from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_backups import JOB, SPEC, backup, job, stopped

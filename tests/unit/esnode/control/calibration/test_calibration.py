@@ -9,7 +9,8 @@ import trio
 
 from esnode.cli.power._calibrated_settings import settings_of
 from esnode.cli.power.calibrate import _is_inconclusive, _render
-from esnode.control.calibration.experiment import CalibrationError, Experiment
+from esnode.control.calibration import CalibrationError
+from esnode.control.calibration.experiment import Experiment
 from tests.support.fakes.calibrated_machines import CPU_WATTS_MIN, Machine
 
 

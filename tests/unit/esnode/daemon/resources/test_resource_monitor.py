@@ -9,7 +9,8 @@ import trio
 from cluster.base import system
 from esnode.daemon._resources import monitor
 from esnode.daemon._resources.directory_usage import measure_all
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec_parser import submitted_spec
 
 GIB = 2**30

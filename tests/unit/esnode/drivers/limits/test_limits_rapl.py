@@ -5,9 +5,15 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
-from esnode.drivers.files import ReadFile, Unreadable, explain_error, read_text
+from esnode.drivers.files import (
+    ReadFile,
+    Unreadable,
+    WriteFile,
+    explain_error,
+    read_text,
+    write_text,
+)
 from esnode.drivers.limits import RaplLimits
-from esnode.drivers.limits.rapl import WriteFile, write_text
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from tests.support.builders.host_trees import write_tree

@@ -20,7 +20,8 @@ from esnode.migration._transfer.job_wire import encode_job, encode_owner
 from esnode.migration._transfer.machine_wire import decode_machine
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.power.gate import PowerGate
-from esnode.workloads._model.job import InvalidJobTransition, Owner, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import InvalidJobTransition, Owner
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.machine import NodeName
 from tests.support.builders.job_backups import HOLDER, JOB, OWNER, job

@@ -17,7 +17,8 @@ from esnode.migration._transfer.admission import (
     with_healthy_gpus,
 )
 from esnode.migration._transfer.job_wire import encode_job
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._placement.machine import NodeName

@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 from cluster.base.errors import Malformed
 from esnode.migration._transfer.job_wire import decode_job, decode_owner, encode_job, encode_owner
 from esnode.migration._transfer.machine_wire import decode_machine, encode_machine
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec_parser import spec_of
 from tests.support.builders.placing_places import gpu, machine
 

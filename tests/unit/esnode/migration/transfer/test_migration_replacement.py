@@ -19,9 +19,10 @@ from cluster.rack.migration._queue_rules import UserLimits
 from esnode.federation.peers import PeerRequestFailed
 from esnode.migration._transfer.outbound import CheckpointProvider
 from esnode.migration._transfer.outbound_manager import OutboundManager
-from esnode.migration._transfer.replacement import ReplacementStage, Replacer
+from esnode.migration._transfer.replacement import Replacer
 from esnode.migration._transfer.replicas import ReplacementJobs
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.readings._job_states import Phase, ReplacementStage
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.records import Ended, HandedOver, Released, Result, Starting
 from esnode.workloads._model.spec_parser import spec_of

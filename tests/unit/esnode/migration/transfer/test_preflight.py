@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
 from esnode.cli.job.options import apply_options
-from esnode.config.values import BadValue
 from esnode.federation.peers import PeerRequestFailed
+from esnode.inputs.errors import BadValue
 from esnode.migration._transfer import preflight, storage_probe
 from esnode.migration._transfer.outbound import NoCheckpoint
 from esnode.migration._transfer.preflight import PreflightServer

@@ -11,9 +11,10 @@ import pytest
 from cluster.base.ids import NodeId
 from cluster.rack.enforcement_grade import SlotObservation, grade_enforcement
 from cluster.rack.ledger.state import NO_VERSION
-from esnode.config.values import BadValue, parse_pci_address
+from esnode.config.values import parse_pci_address
 from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.limits.rapl import RaplLimits
+from esnode.inputs.errors import BadValue
 from esnode.power.enforce.boot_records import check_gpu_count, was_capped_this_boot
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter import Journal, PowerSetter

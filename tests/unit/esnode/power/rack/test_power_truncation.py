@@ -10,8 +10,8 @@ from cluster.rack.meter import MeterReport
 from cluster.rack.model import FLAGS_MAX, GPUS_MAX, GpuDigest, NodeState
 from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
-from cluster.rack.wire import decode_node_state, encode_node_state
-from esnode.power.rack.truncation import STATE_BYTES_MAX, fit_message, fit_state
+from cluster.rack.wire import STATE_BYTES_MAX, decode_node_state, encode_node_state
+from esnode.power.rack.truncation import fit_message, fit_state
 from tests.support.builders.current_reports import meter_report
 
 RACK = PowerDomainId("rack:" + "r" * 32)

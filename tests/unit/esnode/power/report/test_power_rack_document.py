@@ -12,9 +12,9 @@ from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.rows import PendingTransfer
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
 from esnode.power.measure.settling import ObservedSettleTime
+from esnode.power.report._domain.members import slots_of
 from esnode.power.report._draw import domain_draw
 from esnode.power.report.status import SCHEMA, PowerStatus, RowFact
-from esnode.power.report.status_rack import slots_of
 from tests.support.builders.rack_documents import (
     CONFIG,
     FOUNDED,

@@ -6,12 +6,8 @@ import pytest
 
 from esnode.readings.app import AppReading
 from esnode.telemetry.collectors.app import parse_exposition
-from esnode.telemetry.collectors.app_dialects import (
-    SERIES_MAX,
-    ScrapedSample,
-    is_of_interest,
-    read_samples,
-)
+from esnode.telemetry.collectors.app_dialects import SERIES_MAX, is_of_interest, read_samples
+from esnode.telemetry.collectors.app_series import ScrapedSample
 
 SGLANG = """\
 # TYPE sglang:prompt_tokens_total counter

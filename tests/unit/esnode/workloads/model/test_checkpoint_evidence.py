@@ -7,12 +7,13 @@ from dataclasses import replace
 
 import pytest
 
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.checkpoint_evidence import (
     CheckpointEvidence,
     TrainingProgress,
     describe_training,
 )
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import (
     NOT_SAVED,
     AttemptEnd,

@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from esnode.migration._transfer.job_wire import decode_job, encode_job
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.container_command import container_command
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.spec_parser import spec_notes, spec_of
 from esnode.workloads._process.adapters import JobAllocation
 from esnode.workloads._process.launch import launch_document

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.workloads._model.job import Phase
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.outcome import (
     MACHINE_RESTARTED,
     SHUT_DOWN,

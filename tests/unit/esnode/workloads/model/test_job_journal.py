@@ -8,7 +8,8 @@ import os
 import pytest
 
 from cluster.base.durable import StorageError
-from esnode.workloads._model.job import InvalidJobTransition, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import InvalidJobTransition
 from esnode.workloads._model.journal import JobJournal, JournalUnusable
 from tests.support.builders.job_records import JOB, NOW, OTHER, ended, starting, stopped, submitted
 

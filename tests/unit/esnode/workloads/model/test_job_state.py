@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.workloads._model.job import InvalidJobTransition, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import InvalidJobTransition
 from esnode.workloads._model.records import (
     Cancelled,
     JobExpired,

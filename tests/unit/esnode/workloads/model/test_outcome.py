@@ -6,8 +6,9 @@ Tests that decision, the reason shown, and how much progress is reported as lost
 import pytest
 
 from cluster.base.structs import replace
+from esnode.readings._job_states import Phase
 from esnode.workloads._model.checkpoint_evidence import TrainingProgress
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import (
     MACHINE_RESTARTED,
     NOT_SAVED,

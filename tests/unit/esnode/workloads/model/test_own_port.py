@@ -7,8 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode.readings._job_states import Phase
 from esnode.workloads._inventory.metering import metrics_url_of
-from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.own_port import stored_url, url_with_port
 from esnode.workloads._model.spec import newest_field
 from esnode.workloads._model.spec_parser import spec_of

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
+from esnode.readings._job_states import Phase
 from esnode.readings.gpu import GpuProcess
 from esnode.readings.gpu_detail import GpuDetail, GpuNeighbour
 from esnode.readings.host import CpuReading, CpuTimes
 from esnode.readings.snapshot import CpuUsage, GpuState
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import StopPurpose
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._placement.decisions import JobActionPermit

@@ -18,10 +18,11 @@ from esnode._cluster_jobs.queries.listing_wire import (
 from esnode.cli.job.options import apply_options
 from esnode.display.jobs import job_state
 from esnode.migration._transfer.job_wire import decode_job, encode_job
+from esnode.workloads._model.program import NO_PROGRAM
 from esnode.workloads._model.records import Result, Resumed, StopPurpose
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, read_spec, spec_of
 from esnode.workloads._model.state import JobTable, encode_stored_spec
-from esnode.workloads._placement.requirements import NO_PROGRAM, missing_files, missing_hardware
+from esnode.workloads._placement.requirements import missing_files, missing_hardware
 from esnode.workloads.document import JobView, summarize
 from tests.support.builders import job_records as records
 from tests.support.builders.job_records import JOB, NOW, SPEC

@@ -6,9 +6,10 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode._cluster_jobs.evacuation.speeds import speed_of
+from esnode.readings._job_states import Phase
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads.scheduler.curves import MeasuredCurve

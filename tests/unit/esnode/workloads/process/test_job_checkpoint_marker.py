@@ -4,7 +4,8 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from esnode.workloads._model.job import Job, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._process.local import LocalProcesses
 from tests.support.builders.job_records import JOB

@@ -11,13 +11,13 @@ from math import inf
 import pytest
 
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
+from esnode.workloads._process.gpu_environment import visible_devices
 from esnode.workloads._process.launch import (
     LAUNCH_SCHEMA,
     ProcessIdentity,
     StateUnreadable,
     launch_document,
     read_state,
-    visible_devices,
 )
 from tests.support.builders.job_records import JOB
 from tests.support.builders.running_jobs import JOB_HERE, SPEC

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.readings._job_states import Phase
+from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.spec_parser import SpecRefused, spec_of
 from esnode.workloads._model.state import _state_of, job_of
 from esnode.workloads._process.resume_arguments import resume_launch

@@ -10,8 +10,9 @@ from cluster.base.structs import replace
 from esnode._cluster_jobs.queue.node_selection import rank
 from esnode.cli.job.options import _apply_gpu_models
 from esnode.migration._transfer.machine_wire import decode_machine, encode_machine
+from esnode.readings._job_states import Phase
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads._model.job import Owner, Phase
+from esnode.workloads._model.job import Owner
 from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads._placement.local_scheduler import LocalScheduler, explain_job
 from esnode.workloads._placement.machine import NodeName, PowerHeadroom, machine_of
