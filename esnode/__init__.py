@@ -1,6 +1,6 @@
 """esnode: one agent per node of a GPU rack, and no controller."""
 
-from esnode import _shadowing
+from esnode.base import shadowing as _shadowing
 
 _shadowing.check_cluster_package()
 

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 from simulations.driver import (
     OK,
     USAGE,

@@ -13,9 +13,9 @@ all fleets. Checks are read-only and use only the cores' public API.
 
 from collections import Counter
 
-from cluster.base._members import MemberState
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import MemberChanged
 from cluster.gossip.messages import Address, Version

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict
 from typing import NoReturn, TypeVar
 
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 from simulations.model_checker import ModelCheckResult
 
 OK = 0

@@ -4,7 +4,7 @@ import math
 import random
 from collections.abc import Callable, Iterable, Sequence
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.gossip.settings import GossipSettings
 from simulations.checkers import MembershipChecker, Violation
 from simulations.fleet import Fleet

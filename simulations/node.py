@@ -6,8 +6,8 @@ from collections import Counter, deque
 from collections.abc import Mapping
 from dataclasses import field
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.base.signatures import Signer
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import Deliver, Equivocated, HighWaterMark, LeaveEnded, MemberChanged

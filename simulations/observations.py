@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 from operator import itemgetter
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.gossip.view import GossipView
 from simulations.fleet import Fleet
 from simulations.node import Node

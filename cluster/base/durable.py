@@ -19,9 +19,9 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
-from cluster.base._reserve import add_log, append_with_reserve
 from cluster.base.files import atomic_write, sync_folder
 from cluster.base.log_records import frame, holds_record, salvage, split
+from cluster.base.reserve import add_log, append_with_reserve
 from cluster.base.structs import dataclass
 
 FILE_MODE = 0o600

@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 
 from cluster.base import system
-from cluster.base._reserve import reserve_for
 from cluster.base.ids import ClusterName
+from cluster.base.reserve import reserve_for
 
 AUTHORITY_KEY = "authority.key"
 AUTHORITY_CERTIFICATE = "authority.crt"

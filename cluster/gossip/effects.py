@@ -8,8 +8,8 @@ with each start and is the first part of every `Version`.
 from dataclasses import field
 from typing import TYPE_CHECKING, TypeAlias
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.base.structs import dataclass
 from cluster.gossip.messages import NEVER, Address, Application, Statement, Version
 

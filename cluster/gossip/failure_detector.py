@@ -15,8 +15,8 @@ import math
 import random
 from dataclasses import field
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.base.structs import dataclass
 from cluster.gossip.local_health import LocalHealth
 from cluster.gossip.members import Member, MemberList

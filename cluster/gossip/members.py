@@ -19,8 +19,8 @@ import random
 from collections.abc import Iterable, Iterator
 from dataclasses import field
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId, RackId
+from cluster.base.members import MemberState
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import HighWaterMark, MemberChanged
 from cluster.gossip.member_identity import MemberIdentity

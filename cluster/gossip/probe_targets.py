@@ -8,8 +8,8 @@ peer whose state is *overdue* may have failed.
 
 import random
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.gossip.members import Member, MemberList
 from cluster.gossip.sampling import ShuffledRoundRobin
 from cluster.gossip.settings import GossipSettings

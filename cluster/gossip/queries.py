@@ -3,8 +3,8 @@
 from collections.abc import Container
 from dataclasses import fields
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId, RackId
+from cluster.base.members import MemberState
 from cluster.gossip.failure_detector import FailureDetector
 from cluster.gossip.graceful_leave import GracefulLeave
 from cluster.gossip.handlers import GossipHandlers

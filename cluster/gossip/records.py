@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from enum import Enum
 
 from cluster.base.ids import NodeId
-from cluster.gossip._log_digest import LogDigest
 from cluster.gossip.entry import (
     RecordSlot,
     VersionedEntry,
@@ -23,6 +22,7 @@ from cluster.gossip.entry import (
     merge,
     slot_of,
 )
+from cluster.gossip.log_digest import LogDigest
 from cluster.gossip.messages import NEVER, Statement
 from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline
 from cluster.gossip.wire import BUCKETS

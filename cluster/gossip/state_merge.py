@@ -16,10 +16,10 @@ Claims about other members are handled in `suspicions`.
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from cluster.base._members import MemberState
 from cluster.base.errors import Misuse
 from cluster.base.fields import DecodeError
 from cluster.base.ids import ClusterId, NodeId
+from cluster.base.members import MemberState
 from cluster.base.signatures import Verifier
 from cluster.gossip.broadcast_queue import BroadcastPriority
 from cluster.gossip.effects import Equivocated, FetchCertificates, HighWaterMark, MemberChanged

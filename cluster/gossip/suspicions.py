@@ -11,8 +11,8 @@ that accuses more than half of the cluster is ignored as probably partitioned. T
 
 from collections.abc import Callable
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.gossip.broadcast_queue import BroadcastPriority
 from cluster.gossip.local_node import LocalMember
 from cluster.gossip.members import Member, MemberList

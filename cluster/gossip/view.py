@@ -7,9 +7,9 @@ it.
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
-from cluster.base._members import MemberState
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName, RackId
+from cluster.base.members import MemberState
 from cluster.base.structs import base_dataclass, dataclass
 from cluster.gossip.local_node import LocalMember
 from cluster.gossip.members import Member, MemberList

@@ -12,14 +12,14 @@ from cluster.base.signatures import RandomBytes
 from cluster.identity.certificates import CertificateTemplate, ParsedCertificate
 
 if TYPE_CHECKING:
-    from cluster.identity import _x509
+    from cluster.identity import x509 as _x509
 else:
 
     class _OnFirstUse:
         """The libraries take 10 MiB, which an agent without a cluster does not need."""
 
         def __getattr__(self, name: str) -> object:
-            return getattr(import_module("cluster.identity._x509"), name)
+            return getattr(import_module("cluster.identity.x509"), name)
 
     _x509 = _OnFirstUse()
 

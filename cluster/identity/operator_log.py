@@ -27,9 +27,9 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, NodeName, OperatorId
 from cluster.base.signatures import Verifier
 from cluster.base.structs import dataclass, replace
-from cluster.identity._log_history import MERGE_KIND, History, merged_heads
 from cluster.identity.certificates import ParsedCertificate, ValidityPeriod
 from cluster.identity.chains import OperatorIdentity, TrustedAuthority, validate_operator
+from cluster.identity.log_history import MERGE_KIND, History, merged_heads
 from cluster.identity.operator_records import (
     CertificateRevoked,
     NameForgotten,

@@ -32,7 +32,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.identity.enrolment import NodeKeys
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.refusals import ValidationFailure, ValidationRule
-from cluster.membership._pages import PAGES_MAX, next_offset, page_of
+from cluster.membership.pages import PAGES_MAX, next_offset, page_of
 from cluster.membership.peer import (
     Alarm,
     Caller,

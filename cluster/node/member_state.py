@@ -4,8 +4,8 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from cluster.base.errors import Malformed
-from cluster.rack.model import NodeState
-from cluster.rack.wire import decode_node_state
+from cluster.status.model import NodeState
+from cluster.status.wire import decode_node_state
 
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView

@@ -10,8 +10,8 @@ import matplotlib as mpl
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from cluster.rack.ledger.commands import MILLION
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from cluster.power.ledger.commands import MILLION
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
 
 _FOLDER = Path(__file__).resolve().parents[1]
 _INK, _GREY, _PALE, _BLUE, _AMBER = "#1f2328", "#656d76", "#d8dee4", "#0b62c4", "#f2c166"

@@ -7,15 +7,15 @@ from typing import Any, NotRequired, TypedDict
 
 import msgspec
 
-from cluster.rack.conditions import ConditionDocument
+from cluster.status.conditions import ConditionDocument
 from esnode import __version__
-from esnode.readings._routes.cluster import READ_FROM_NODE
-from esnode.readings._routes.jobs import FORWARD
-from esnode.readings._routes.route import Route
-from esnode.readings._routes.table import DECLARED, ROUTES
-from esnode.readings.schemas._control import ControlStatus
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.readings.schemas.status import NodeStatus
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.documents.control import ControlStatus
+from esnode.model.documents.status import NodeStatus
+from esnode.model.routes.cluster import READ_FROM_NODE
+from esnode.model.routes.jobs import FORWARD
+from esnode.model.routes.route import Route
+from esnode.model.routes.table import DECLARED, ROUTES
 
 DESCRIPTION = """\
 An agent serves HTTP on TCP and on its control socket, `STATE_DIR/agent.sock`. Operations with

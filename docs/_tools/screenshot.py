@@ -4,14 +4,14 @@ import asyncio
 import tempfile
 from pathlib import Path
 
+from esnode.base.clock import monotonic_seconds
+from esnode.base.state_dir import announced_address
 from esnode.cli.demo.cluster import DemoCluster, running_demo
 from esnode.cli.demo.tour import _Tour
 from esnode.client import url_endpoint
-from esnode.console.app import Console
-from esnode.console.backend import Backend
-from esnode.console.launch import svg_of
-from esnode.runtime.clock import monotonic_seconds
-from esnode.runtime.state_dir import announced_address
+from esnode.views.console.app import Console
+from esnode.views.console.backend import Backend
+from esnode.views.console.launch import svg_of
 
 SIZE = (136, 38)
 

@@ -12,11 +12,11 @@ import click
 
 from cluster.base import system
 from esnode import __version__
+from esnode.base.optional_imports import block_optional_imports
 from esnode.cli.shared.context import EXIT_DEGRADED, add_config_options, remember_options
 from esnode.cli.shared.groups import SHOWS_ALL
 from esnode.cli.shared.lazy import LazyCommands
 from esnode.cli.shared.text import echo
-from esnode.runtime.optional_imports import block_optional_imports
 
 _ALLOCATIONS_PER_COLLECTION = 20_000
 """At the default of 700, collections take a tenth of the time of imports."""
@@ -31,7 +31,7 @@ COMMANDS = {
     "racks": "esnode.cli.listings:racks",
     "gpus": "esnode.cli.listings:gpus",
     "jobs": "esnode.cli.listings:jobs",
-    "logs": "esnode.cli.job.logs:logs",
+    "logs": "esnode.cli.jobs.logs:logs",
     "node": "esnode.cli.node:node",
     "events": "esnode.cli.events:events",
     "history": "esnode.cli.history:history",
@@ -47,10 +47,10 @@ COMMANDS = {
     "cluster": "esnode.cli.cluster:cluster",
     "power": "esnode.cli.power:power",
     "power-helper": "esnode.cli.power_helper:power_helper",
-    "job": "esnode.cli.job:job",
-    "migrate": "esnode.cli.job.migrate:migrate",
-    "migrations": "esnode.cli.job.migrate:migrations",
-    "instrument": "esnode.cli._instrument:instrument",
+    "job": "esnode.cli.jobs:job",
+    "migrate": "esnode.cli.jobs.migrate:migrate",
+    "migrations": "esnode.cli.jobs.migrate:migrations",
+    "instrument": "esnode.cli.instrument:instrument",
     "scheduler": "esnode.cli.scheduler:scheduler",
     "control": "esnode.cli.control:control",
     "plan": "esnode.cli.policy.changes:plan",

@@ -7,7 +7,6 @@ from typing import Any
 import click
 
 from cluster.base.structs import replace
-from esnode.cli.shared._fips import require_cluster_hash_of_member
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_USAGE,
@@ -19,6 +18,7 @@ from esnode.cli.shared.context import (
     socket_option,
     wants_color,
 )
+from esnode.cli.shared.fips import require_cluster_hash_of_member
 from esnode.cli.shared.groups import SHOWS_ALL
 from esnode.cli.shared.remote import require_local
 from esnode.config.load import ConfigError, LoadedConfig
@@ -71,9 +71,9 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
     # Nearly all objects created at start-up stay alive; collecting took a sixth of the start time.
     gc.disable()
     gc.set_threshold(700)  # the default, which `main` raises for short commands
-    from esnode.api.listener import ListenError
-    from esnode.daemon.node import run_agent
-    from esnode.runtime.state_dir import StateInUse
+    from esnode.agent.api.listener import ListenError
+    from esnode.agent.node import run_agent
+    from esnode.base.state_dir import StateInUse
 
     show = None
     if live:
@@ -99,7 +99,7 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
         try:
             run(read_config(ctx))
         except ConfigError as error:
-            from esnode.daemon.invalid_config import protect_budget
+            from esnode.agent.invalid_config import protect_budget
 
             protect_budget(error, read_valid_part(ctx), dict(os.environ), run)
     except ConfigError as error:

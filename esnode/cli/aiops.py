@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esnode.base.times import utc_text
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import with_since
 from esnode.cli.shared.text import echo, fitted
-from esnode.display.events import cause_text
-from esnode.display.text import UNKNOWN, duration, number, sanitize_document, table
-from esnode.readings._routes.node import AIOPS
-from esnode.readings.schemas._aiops import AiopsResults, NodeIncident, NodeRisk
-from esnode.runtime.times import utc_text
-from esnode.sdk._base.errors import parsing_response
-from esnode.workloads._model.references import refers_to
+from esnode.jobs.model.references import refers_to
+from esnode.model.documents.aiops import AiopsResults, NodeIncident, NodeRisk
+from esnode.model.routes.node import AIOPS
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.events import cause_text
+from esnode.views.text.text import UNKNOWN, duration, number, sanitize_document, table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -102,7 +102,7 @@ def risk(ctx: click.Context, *, is_cluster: bool, as_json: bool) -> None:
 
 def fetch_results(endpoint: "AgentEndpoint", *, is_cluster: bool = False) -> AiopsResults:
     """Fetch the incidents and risk scores of a node or its cluster."""
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     query = {"scope": "cluster" if is_cluster else None}
     return fetch(endpoint, AIOPS, query=query, timeout_seconds=TIMEOUT_SECONDS)

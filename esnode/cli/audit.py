@@ -17,7 +17,7 @@ from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import folder_of_agent
 from esnode.cli.shared.since import is_since, with_since
 from esnode.cli.shared.text import echo
-from esnode.display.text import one_line
+from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from esnode.control.audit import AuditEntry

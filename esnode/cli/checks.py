@@ -62,7 +62,7 @@ def system_checks(
 
 def _check_selinux(state_dir: Path, procfs: Path, sysfs: Path) -> Iterator[Check]:
     """Check the agent's domain. This command has another, so its own readings prove nothing."""
-    from esnode.runtime.state_dir import _announced_pid
+    from esnode.base.state_dir import _announced_pid
 
     if (pid := _announced_pid(state_dir)) is None:
         return
@@ -238,7 +238,7 @@ def check_ipmi_device() -> Check:
 
 def check_port(listen: Address) -> Check:
     """Check that the listen address can be bound."""
-    from esnode.api.listener import ListenError, open_sockets
+    from esnode.agent.api.listener import ListenError, open_sockets
 
     try:
         for sock in open_sockets(listen):

@@ -33,7 +33,7 @@ from esnode.config.load import (
 from esnode.config.metric_sets import SETS
 from esnode.config.schema import Key
 from esnode.config.values import MASK, Address, format_duration, without_credentials
-from esnode.display.text import table
+from esnode.views.text.text import table
 
 VALUE_COLUMNS = 26
 """Enough for nearly all values; with the longest key and a source it makes 80 columns."""
@@ -221,7 +221,7 @@ def _unset(ctx: click.Context, names: tuple[str, ...]) -> None:
     esnode config unset scrape_interval
     esnode config unset tls_certificate_path tls_key_path
     """
-    from esnode.cli._setup_checks import file_problems, warn
+    from esnode.cli.setup_checks import file_problems, warn
     from esnode.config.edit import _unset_keys
 
     names = tuple(dict.fromkeys(names))
@@ -248,7 +248,7 @@ def _named_file(ctx: click.Context) -> Path | None:
 
 
 def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
-    from esnode.cli._setup_checks import file_problems, setting_problems, warn
+    from esnode.cli.setup_checks import file_problems, setting_problems, warn
     from esnode.config.edit import set_keys
 
     try:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base import system
+from esnode.base.optional_imports import allow_rich
 from esnode.cli.node import overview_reader, with_overview_options
 from esnode.cli.shared.context import (
     EXIT_UNREACHABLE,
@@ -27,13 +28,12 @@ from esnode.cli.shared.options import folder_of_agent, with_socket
 from esnode.cli.shared.params import SECONDS
 from esnode.cli.shared.remote import connecting
 from esnode.cli.shared.text import echo, echo_document
-from esnode.readings.schemas._overview import NodeOverview
-from esnode.runtime.optional_imports import allow_rich
+from esnode.model.documents.overview import NodeOverview
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from esnode.console.backend import Backend
+    from esnode.views.console.backend import Backend
 
 SCREEN_NAMES = (
     "overview", "gpu", "network", "efficiency", "orchestrator", "profiles", "agent", "aiops",
@@ -94,9 +94,9 @@ def console(
     elif is_interactive or ctx.find_root().obj.get("no_color"):
         os.environ["NO_COLOR"] = "1"
     allow_rich()
-    from esnode.console.app import Console
-    from esnode.console.launch import render_once, run_interactive
-    from esnode.console.store import STATUS
+    from esnode.views.console.app import Console
+    from esnode.views.console.launch import render_once, run_interactive
+    from esnode.views.console.store import STATUS
 
     app = Console(
         _backend(ctx, **options),
@@ -129,7 +129,7 @@ def _backend(
     ctx: click.Context, *, operator_dir: str | None, socket_path: str | None = None, **overview: Any
 ) -> "Backend":
     from esnode.client import AgentEndpoint, AgentUnreachable, url_endpoint
-    from esnode.console.backend import Backend
+    from esnode.views.console.backend import Backend
 
     locator = agent_locator(ctx, reconnect=True)
     file = client_config(ctx).file
@@ -161,7 +161,7 @@ def _backend(
 
 
 def _no_overview() -> NodeOverview:
-    from esnode.console.backend import ActionFailed
+    from esnode.views.console.backend import ActionFailed
 
     if not system.IS_LINUX:
         raise ActionFailed(f"{system.needs_linux('The node overview')}.")

@@ -13,27 +13,27 @@ from pathlib import Path
 import click
 
 from cluster.base import system
+from esnode.base.clock import unix_seconds
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import control_endpoint, exits_on_error, state_folder
 from esnode.cli.shared.options import with_socket as with_socket_option
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted
-from esnode.display.gpu_names import named_gpus
-from esnode.display.text import sanitize_document
-from esnode.readings._routes.control import (
-    CONTROL_STATUS,
-    PAUSE_CONTROL,
-    RESUME_CONTROL,
-    UNDO_CONTROL,
-)
-from esnode.readings.schemas._control import (
+from esnode.model.documents.control import (
     ControlDecision,
     ControlPause,
     ControlStatus,
     ThermalLimit,
 )
-from esnode.runtime.clock import unix_seconds
+from esnode.model.routes.control import (
+    CONTROL_STATUS,
+    PAUSE_CONTROL,
+    RESUME_CONTROL,
+    UNDO_CONTROL,
+)
+from esnode.views.text.gpu_names import named_gpus
+from esnode.views.text.text import sanitize_document
 
 PATH = "/v1/control/rules"
 SCHEMA = "esnode.control/"
@@ -165,7 +165,7 @@ def undo(ctx: click.Context, lease: str | None, socket_path: str | None, *, is_a
       esnode control undo act-12
       esnode control undo --all
     """
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     if (lease is None) is not is_all:
         fail("name one lease, or pass --all; `esnode control status` lists them", code=EXIT_USAGE)
@@ -191,7 +191,7 @@ def evidence_text(decision: ControlDecision) -> str:
 
 
 def _fetch(ctx: click.Context, socket_path: str | None) -> ControlStatus:
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     return fetch(control_endpoint(ctx, socket_path), CONTROL_STATUS)
 
@@ -203,8 +203,8 @@ def _pause_or_resume(
 
     If the local agent is down, edit its pause files, which it reads when it starts.
     """
-    from esnode._fetch import fetch
     from esnode.client import AgentUnreachable
+    from esnode.client.routes import fetch
 
     order = {key: value for key, value in (("feature", feature), ("reason", reason)) if value}
     result = f"{feature or 'automatic control'} is {verb}d on this node"

@@ -14,10 +14,11 @@ import click
 import trio
 
 from cluster.base.structs import replace
-from cluster.rack.conditions import KIND_TRAITS, ConditionKind
+from cluster.status.conditions import KIND_TRAITS, ConditionKind
 from esnode import __version__
-from esnode.cli._ignored_conditions import ignore_checks, ignored_gpus
+from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.cli.checks import Check, system_checks
+from esnode.cli.ignored_conditions import ignore_checks, ignored_gpus
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_USAGE,
@@ -33,14 +34,13 @@ from esnode.cli.shared.text import echo, echo_colored, fitted
 from esnode.config import Config, ConfigError, simulated_hardware_file
 from esnode.config.load import agent_folder
 from esnode.connection import AgentNotFound
-from esnode.display.text import one_line, table
-from esnode.readings._ignoring.entries import IgnoredConditions
-from esnode.readings._routes.power import NODE_POWER
-from esnode.readings.host import Absence
-from esnode.readings.sample import Reading
-from esnode.readings.schemas.status import NodeStatus
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.model.documents.status import NodeStatus
+from esnode.model.readings.host import Absence
+from esnode.model.readings.ignoring.entries import IgnoredConditions
+from esnode.model.readings.sample import Reading
+from esnode.model.routes.power import NODE_POWER
 from esnode.telemetry.scheduler import CollectorScheduler
+from esnode.views.text.text import one_line, table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -278,9 +278,9 @@ def _check_agent_sources(status: NodeStatus) -> Iterator[Check]:
 
 def _check_node_meter(endpoint: "AgentEndpoint") -> Iterator[Check]:
     """Report the meter's timing, which only a running agent has had the time to learn."""
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused, AgentUnreachable
-    from esnode.display.node_meter import describe_peak_gain, describe_timing
+    from esnode.client.routes import fetch
+    from esnode.views.text.node_meter import describe_peak_gain, describe_timing
 
     try:
         power = fetch(endpoint, NODE_POWER)

@@ -23,10 +23,10 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.since import is_since, with_since
 from esnode.cli.shared.text import echo, echo_colored, fitted
-from esnode.display.text import UNKNOWN, number, printable, size, table
-from esnode.readings._routes.node import GPU_EVENT, GPU_EVENTS, RESOLVE_GPU_EVENTS, VERSIONED_STATUS
-from esnode.readings.schemas._gpu_events import FlightDocument, FlightSampleRow, GpuEvent
-from esnode.sdk._base.errors import parsing_response
+from esnode.model.documents.gpu_events import FlightDocument, FlightSampleRow, GpuEvent
+from esnode.model.routes.node import GPU_EVENT, GPU_EVENTS, RESOLVE_GPU_EVENTS, VERSIONED_STATUS
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.text import UNKNOWN, number, printable, size, table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -74,7 +74,7 @@ def events(
       esnode events --follow
       esnode events show 12
     """
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     if ctx.invoked_subcommand is not None:
         return
@@ -120,7 +120,7 @@ def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
       esnode events show 12
       esnode events show 12 --json
     """
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     endpoint = query_endpoint(ctx)
     document = fetch(endpoint, GPU_EVENT, str(event_id))
@@ -149,7 +149,7 @@ def resolve(ctx: click.Context, socket_path: str | None, gpu: str) -> None:
     \b
       esnode events resolve GPU-1a2b
     """
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     endpoint = control_endpoint(ctx, socket_path)
     document = fetch(endpoint, RESOLVE_GPU_EVENTS, body={"gpu": gpu})
@@ -225,7 +225,7 @@ def _follow(
 
 def _uuid_of(endpoint: "AgentEndpoint", index: str) -> str:
     """Resolve a GPU index. Events are stored by UUID, because indices can change."""
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     document = fetch(endpoint, VERSIONED_STATUS)
     with parsing_response(endpoint.shown):

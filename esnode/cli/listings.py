@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from cluster.base import system
-from esnode.cli.job.client import fetch_jobs
-from esnode.cli.job.cluster_jobs import job_table
-from esnode.cli.job.views import LocalJobsScreen, local_notes, placed_elsewhere
-from esnode.cli.shared._table_options import usage_errors, with_table_options
+from esnode.base.inputs.errors import shortened_list
+from esnode.base.inputs.ranges import expand_names
+from esnode.cli.jobs.client import fetch_jobs
+from esnode.cli.jobs.cluster_jobs import job_table
+from esnode.cli.jobs.views import LocalJobsScreen, local_notes, placed_elsewhere
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     control_endpoint,
@@ -20,32 +21,31 @@ from esnode.cli.shared.options import (
     query_endpoint,
     with_socket,
 )
+from esnode.cli.shared.table_options import usage_errors, with_table_options
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.cli.watch import refresh
-from esnode.display import fields
-from esnode.display._free_gpus import availability_lines
-from esnode.display._no_gpus import why_gpus_are_unknown
-from esnode.display.filter import parse_filter, parse_order, sort_rows
-from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
-from esnode.display.jobs import _speed_notes, job_state, missing_jobs
-from esnode.display.table import TableStyle, lay_out, with_left_out
-from esnode.display.text import one_line
-from esnode.inputs._ranges import expand_names
-from esnode.inputs.errors import shortened_list
-from esnode.readings._job_states import FAILED_GPU_STATES, GpuAvailability, JobState
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.jobs import CLUSTER_GPUS
-from esnode.readings._routes.node import STATUS
-from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, NodeJobList
-from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
-from esnode.readings.schemas.status import NodeStatus
-from esnode.sdk._base.errors import parsing_response
-from esnode.sdk._base.nodes import shown_node_name
-from esnode.sdk._work.jobs import fetch_cluster_jobs
+from esnode.model.documents.gpus import ClusterGpus, GpuRow
+from esnode.model.documents.jobs import AnyJob, ClusterJobList, NodeJobList
+from esnode.model.documents.status import NodeStatus
+from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, JobState
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.model.routes.jobs import CLUSTER_GPUS
+from esnode.model.routes.node import STATUS
+from esnode.sdk.base.errors import parsing_response
+from esnode.sdk.base.nodes import shown_node_name
+from esnode.sdk.jobs.jobs import fetch_cluster_jobs
+from esnode.views.text import fields
+from esnode.views.text.filter import parse_filter, parse_order, sort_rows
+from esnode.views.text.free_gpus import availability_lines
+from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
+from esnode.views.text.jobs import _speed_notes, job_state, missing_jobs
+from esnode.views.text.no_gpus import why_gpus_are_unknown
+from esnode.views.text.table import TableStyle, lay_out, with_left_out
+from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
-    from esnode.display.columns import Column
+    from esnode.views.text.columns import Column
 
 
 _TIMEOUT_SECONDS = 35.0
@@ -100,8 +100,8 @@ def nodes(
     esnode nodes --filter 'state!=alive' --sort -draw
     """
     from cluster.base.ids import parse_rack
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused
+    from esnode.client.routes import fetch
 
     if rack is not None:
         if node is not None or table_options["expression"] is not None:
@@ -467,7 +467,7 @@ def _fetch_jobs(endpoint: "AgentEndpoint", *, is_all: bool) -> ClusterJobList:
 
 
 def _fetch_gpus(endpoint: "AgentEndpoint") -> ClusterGpus:
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     return fetch(endpoint, CLUSTER_GPUS, timeout_seconds=_TIMEOUT_SECONDS)
 

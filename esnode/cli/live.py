@@ -6,9 +6,9 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from esnode.base.log import LossyStream
 from esnode.cli.status import render
-from esnode.display.text import wrapped
-from esnode.runtime.log import LossyStream
+from esnode.views.text.text import wrapped
 
 
 class Screen:

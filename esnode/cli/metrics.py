@@ -42,7 +42,9 @@ def metrics(
         from importlib.resources import files
 
         name = f"{dashboard}.json" if dashboard else "alerts.yaml"
-        echo_document(files("esnode").joinpath(f"metrics/_monitoring/{name}").read_text("utf-8"))
+        echo_document(
+            files("esnode").joinpath(f"telemetry/metrics/monitoring/{name}").read_text("utf-8")
+        )
         return
     from esnode.cli.shared.options import read_agent
     from esnode.client import fetch

@@ -11,17 +11,17 @@ from typing import Any
 
 import click
 
+from esnode.base.clock import monotonic_seconds
 from esnode.cli.shared.context import EXIT_DEGRADED, client_config, wants_color
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import Command, folder_of_agent
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.display.cluster_text import colored, plain
-from esnode.display.node_overview import REFRESH_SECONDS, TABLES
-from esnode.display.table import TableStyle, lay_out
-from esnode.display.text import one_line
-from esnode.readings.schemas._overview import NodeOverview
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.documents.overview import NodeOverview
+from esnode.views.text.cluster_text import colored, plain
+from esnode.views.text.node_overview import REFRESH_SECONDS, TABLES
+from esnode.views.text.table import TableStyle, lay_out
+from esnode.views.text.text import one_line
 
 
 def with_overview_options(command: Command) -> Command:
@@ -46,9 +46,9 @@ def overview_reader(
     ctx: click.Context, *, unit: str, weights: tuple[str, ...], no_net: bool
 ) -> Callable[[], NodeOverview]:
     """Return a function that reads the overview document."""
-    from esnode.overview.deadline import Probes
-    from esnode.overview.gather import gather
-    from esnode.overview.model import Target
+    from esnode.views.overview.deadline import Probes
+    from esnode.views.overview.gather import gather
+    from esnode.views.overview.model import Target
 
     target = Target(
         config=client_config(ctx).config,

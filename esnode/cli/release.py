@@ -8,12 +8,12 @@ from typing import TypedDict
 
 import click
 
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
 from esnode.cli.shared.text import echo
-from esnode.readings._routes.node import RELEASE_GPUS, RESUME_GPUS
-from esnode.readings.schemas._control import GpuAccess
+from esnode.model.documents.control import GpuAccess
+from esnode.model.routes.node import RELEASE_GPUS, RESUME_GPUS
 
 PATH = "/v1/control/gpus"
 SCHEMA = "esnode.gpus_held/1"
@@ -67,7 +67,7 @@ def release(
     Exit codes: 0 released or resumed, 1 a GPU is still open in the agent, 2 usage error, 3 agent
     unreachable, 4 permission denied.
     """
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     if is_resuming and span is not None:
         fail("pass either --for or --resume", code=EXIT_USAGE)

@@ -7,12 +7,17 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esnode.base.clock import unix_seconds
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, fitted, progress_line
-from esnode.display._usage import (
+from esnode.model.documents.report import UsageReport
+from esnode.model.routes.control import REPORT
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.text import one_line, table
+from esnode.views.text.usage import (
     amount_text,
     gain_lines,
     row_labels,
@@ -20,17 +25,12 @@ from esnode.display._usage import (
     usage_table,
     usage_warnings,
 )
-from esnode.display.text import one_line, table
-from esnode.readings._routes.control import REPORT
-from esnode.readings.schemas._report import UsageReport
-from esnode.runtime.clock import unix_seconds
-from esnode.sdk._base.errors import parsing_response
 
 if TYPE_CHECKING:
-    from esnode.accounting.report import Report
     from esnode.cli.report_racks import ReportRacks
     from esnode.client import AgentEndpoint
-    from esnode.display.html_page import Page
+    from esnode.insights.accounting.report import Report
+    from esnode.views.text.html_page import Page
 
 
 _TIMEOUT_SECONDS = 340.0
@@ -142,14 +142,14 @@ def report(
 
 def fetch_report(endpoint: "AgentEndpoint", **query: str | float) -> UsageReport:
     """Fetch the report of all nodes."""
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     return fetch(endpoint, REPORT, query=query, timeout_seconds=_TIMEOUT_SECONDS)
 
 
 def _page(document: "Report", racks: "ReportRacks") -> "Page":
     from esnode.cli.report_racks import prediction_lines
-    from esnode.display import html_page as html
+    from esnode.views.text import html_page as html
 
     total = document["total"]
     slowdown = total["slowdown_ratio"]

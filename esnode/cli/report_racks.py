@@ -11,34 +11,34 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esnode._fetch import fetch
-from esnode.accounting.report import RackPrediction, Report
+from esnode.base.inputs.errors import shortened_list
 from esnode.cli.power.rack_reader import relay_endpoint
 from esnode.cli.shared.options import note
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import progress_line
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
-from esnode.display._gain import effect_sentences, estimated_demand_warning
-from esnode.inputs.errors import shortened_list
-from esnode.power.admin.inventory import InventoryNode, read_machines
-from esnode.power.capacity import record
-from esnode.power.capacity.timeline import RackTimeline, rack_timeline
-from esnode.readings._power_states import VACANT_SLOTS
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.node import DEMAND
-from esnode.readings.schemas._history import HistoryDocument
-from esnode.readings.schemas._report import UsageReport
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.readings.schemas.power import DomainStatus
-from esnode.sdk._base.node_reader import NodeReader
-from esnode.sdk._base.text import budget_text
-from esnode.sdk._forecast.capacity import read_domain
-from esnode.sdk._forecast.predictions import predict_observed_racks
-from esnode.sdk._forecast.present_work import WORK_SECONDS_MIN
+from esnode.client.routes import fetch
+from esnode.insights.accounting.report import RackPrediction, Report
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.documents.history import HistoryDocument
+from esnode.model.documents.power import DomainStatus
+from esnode.model.documents.report import UsageReport
+from esnode.model.power_states import VACANT_SLOTS
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.model.routes.node import DEMAND
+from esnode.power.budgets.inventory import InventoryNode, read_machines
+from esnode.power.forecast import record
+from esnode.power.forecast.timeline import RackTimeline, rack_timeline
+from esnode.sdk.base.node_reader import NodeReader
+from esnode.sdk.base.text import budget_text
+from esnode.sdk.forecast.capacity import read_domain
+from esnode.sdk.forecast.predictions import predict_observed_racks
+from esnode.sdk.forecast.present_work import WORK_SECONDS_MIN
+from esnode.views.text.gain import effect_sentences, estimated_demand_warning
 
 if TYPE_CHECKING:
-    from esnode.display.html_page import Page
-    from esnode.readings._routes.route import Query
+    from esnode.model.routes.route import Query
+    from esnode.views.text.html_page import Page
 
 _CHARTS_MAX = 12
 """The most racks that get a chart."""
@@ -91,7 +91,7 @@ class ReportRacks:
 
     def add_charts(self, page: "Page") -> None:
         """Chart the recorded draw of each rack that has a budget."""
-        from esnode.display import html_page as html
+        from esnode.views.text import html_page as html
 
         if (cluster := self._cluster) is None:
             return

@@ -5,15 +5,15 @@ from collections.abc import Iterator
 
 import click
 
-from esnode.cli.job.cluster_jobs import job_table
-from esnode.cli.job.scheduler_jobs import fetch_scheduler, migration_table
+from esnode.cli.jobs.cluster_jobs import job_table
+from esnode.cli.jobs.scheduler_jobs import fetch_scheduler, migration_table
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, fitted
-from esnode.display.text import UNKNOWN, labelled
-from esnode.readings._job_states import Phase
-from esnode.readings.schemas._migrations import SchedulerStatus
-from esnode.sdk._base.errors import parsing_response
+from esnode.model.documents.migrations import SchedulerStatus
+from esnode.model.job_states import Phase
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.text import UNKNOWN, labelled
 
 
 @click.command()

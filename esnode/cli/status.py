@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli._ignored_conditions import ignore_advice, ignored_entries, ignored_gpus
+from esnode.cli.ignored_conditions import ignore_advice, ignored_entries, ignored_gpus
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.text import echo, echo_colored, fitted
-from esnode.display._verdict import verdict_lines
-from esnode.display.cluster_text import colored, plain
-from esnode.display.text import UNKNOWN, duration, number, sanitize_document, size, table
+from esnode.views.text.cluster_text import colored, plain
+from esnode.views.text.text import UNKNOWN, duration, number, sanitize_document, size, table
+from esnode.views.text.verdict import verdict_lines
 
 if TYPE_CHECKING:
-    from esnode.readings.schemas.status import NodeStatus
+    from esnode.model.documents.status import NodeStatus
 
 _HEAT_KINDS = ("overheating", "thermal_slowdown")
 """The conditions that replace a `gpu_too_hot` condition about the same GPU."""
@@ -269,7 +269,7 @@ def _problem_lines(document: "NodeStatus", paint: Any, *, is_wide: bool = True) 
 
 def _flag_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
     """Yield the degradation flags, except those that only repeat a power brake's condition."""
-    from esnode.readings._clock_causes import is_brake_only
+    from esnode.model.readings.clock_causes import is_brake_only
 
     # Include the index, which is all that the GPU table shows.
     names = {

@@ -8,9 +8,9 @@ from typing import Any, TypeVar, cast
 
 import click
 
+from esnode.base.clock import monotonic_seconds
 from esnode.cli.shared.options import note
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.runtime.clock import monotonic_seconds
 
 _Document = TypeVar("_Document", bound=Mapping[str, object])
 

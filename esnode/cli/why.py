@@ -17,43 +17,43 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base.structs import dataclass, replace
-from esnode.cli._why_place import advice_for_node, explain_place
 from esnode.cli.aiops import fetch_results, format_incident
 from esnode.cli.audit import audit_folder, exit_if_unreadable, format_entry
 from esnode.cli.control import evidence_text, verdict_line
-from esnode.cli.job.client import fetch_jobs
-from esnode.cli.job.cluster_jobs import TIMEOUT_SECONDS
-from esnode.cli.job.explain import power_cap_line
-from esnode.cli.job.routing import search_jobs, with_routing
-from esnode.cli.job.scheduler_jobs import find_runs, run_line
+from esnode.cli.jobs.client import fetch_jobs
+from esnode.cli.jobs.cluster_jobs import TIMEOUT_SECONDS
+from esnode.cli.jobs.explain import power_cap_line
+from esnode.cli.jobs.routing import search_jobs, with_routing
+from esnode.cli.jobs.scheduler_jobs import find_runs, run_line
 from esnode.cli.report import fetch_report
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted
-from esnode.display._job_causes import CLOCK_CAUSES, unused_gpus_text
-from esnode.display._queue import position_text, start_text
-from esnode.display._training import training_lines
-from esnode.display.gpu_names import named_gpus
-from esnode.display.jobs import _stuck_jobs_text, job_state
-from esnode.display.text import duration, one_line
-from esnode.readings._job_states import UNSUCCESSFUL_JOB_STATES, JobState, Phase
-from esnode.readings._routes.control import AUDIT_ENTRIES, CONTROL_STATUS
-from esnode.readings._routes.jobs import JOB_AUDIT
-from esnode.readings.codes import ReasonCode
-from esnode.readings.schemas._aiops import NodeIncident
-from esnode.readings.schemas._control import ControlDecision, ControlPause
-from esnode.readings.schemas._jobs import ClusterJob, JobPowerCap, ListedJobRow, SlowestJobGpu
-from esnode.readings.schemas._report import ReportRow, UsageReport
-from esnode.readings.uncoded_text import cause_code
-from esnode.sdk._work.job_search import held_jobs
-from esnode.sdk._work.jobs import fetch_cluster_jobs, user_of
-from esnode.workloads._model.references import refers_to
+from esnode.cli.why_place import advice_for_node, explain_place
+from esnode.jobs.model.references import refers_to
+from esnode.model.codes import ReasonCode
+from esnode.model.documents.aiops import NodeIncident
+from esnode.model.documents.control import ControlDecision, ControlPause
+from esnode.model.documents.jobs import ClusterJob, JobPowerCap, ListedJobRow, SlowestJobGpu
+from esnode.model.documents.report import ReportRow, UsageReport
+from esnode.model.job_states import UNSUCCESSFUL_JOB_STATES, JobState, Phase
+from esnode.model.routes.control import AUDIT_ENTRIES, CONTROL_STATUS
+from esnode.model.routes.jobs import JOB_AUDIT
+from esnode.model.uncoded_text import cause_code
+from esnode.sdk.jobs.job_search import held_jobs
+from esnode.sdk.jobs.jobs import fetch_cluster_jobs, user_of
+from esnode.views.text.gpu_names import named_gpus
+from esnode.views.text.job_causes import CLOCK_CAUSES, unused_gpus_text
+from esnode.views.text.jobs import _stuck_jobs_text, job_state
+from esnode.views.text.queue import position_text, start_text
+from esnode.views.text.text import duration, one_line
+from esnode.views.text.training import training_lines
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
     from esnode.control.audit import AuditEntry
-    from esnode.readings._routes.route import Query
+    from esnode.model.routes.route import Query
 
 _LIMIT_FIRST = "Wait for the temporary limit to end; see `esnode power limit list`."
 """With `_FEED_FIRST` and `_THROTTLE_FIRST`, advice that replaces that about the budget."""
@@ -573,8 +573,8 @@ def _audit_entries(
     The third result says why entries are missing; it is empty if none are. A user who may not read
     the log still gets the entries about their own job.
     """
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused
+    from esnode.client.routes import fetch
     from esnode.control.audit.reader import AuditEntry, entries_about
 
     if not is_remote(ctx):
@@ -620,8 +620,8 @@ def _with_job(
     ctx: click.Context, socket_path: str | None, what: str, now: _CurrentDecisions
 ) -> _CurrentDecisions:
     """If the subject is a job, add its power cap and what other nodes decided about it."""
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused, AgentUnreachable
+    from esnode.client.routes import fetch
     from esnode.control.audit import AuditEntry
 
     jobs, unreachable = search_jobs(ctx, socket_path, what, with_history=True)
@@ -684,8 +684,8 @@ def _with_job(
 
 def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _CurrentDecisions:
     """Fetch the current decisions about a subject."""
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused, AgentUnreachable
+    from esnode.client.routes import fetch
     from esnode.control.audit import AuditEntry, is_about
 
     try:

@@ -6,13 +6,13 @@ import re
 
 import click
 
-from esnode.api.status.events import XID_SCHEMA, describe_meaning
+from esnode.agent.api.status.events import XID_SCHEMA, describe_meaning
 from esnode.cli.shared.text import echo, fitted
-from esnode.display.text import table
 from esnode.telemetry.events.nvlink import CODES, explain_link
 from esnode.telemetry.events.remedies import EventExplanation
 from esnode.telemetry.events.sxids import explain_sxid
 from esnode.telemetry.events.xids import XIDS, explain_xid
+from esnode.views.text.text import table
 
 SXIDS_FROM = 10_000
 """NVSwitch codes start here, far above any GPU code."""

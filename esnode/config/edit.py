@@ -12,14 +12,14 @@ from tomlkit.exceptions import TOMLKitError
 from tomlkit.items import Table
 
 from cluster.base import system
+from esnode.base.inputs.documents import parse_toml
+from esnode.base.inputs.errors import BadValue
+from esnode.base.inputs.files import read_file
 from esnode.config.keys import KEYS
 from esnode.config.load import SYSTEM_FILE, ConfigError, load, unknown_key
 from esnode.config.schema import Key
 from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.config.values import Address, without_credentials
-from esnode.inputs.documents import parse_toml
-from esnode.inputs.errors import BadValue
-from esnode.inputs.files import read_file
 
 
 def set_keys(file: Path, changes: dict[str, str]) -> None:

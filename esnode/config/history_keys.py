@@ -5,10 +5,10 @@ inherit from each other in one chain that ends in `keys.Config`; the order has n
 """
 
 from cluster.base.structs import base_dataclass
+from esnode.base.inputs.errors import BadValue
 from esnode.config import values
 from esnode.config.meter_keys import MeterKeys
 from esnode.config.schema import BOOLEAN, OPTIONAL_TEXT, PATH, POSITIVE, key
-from esnode.inputs.errors import BadValue
 
 _SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 

@@ -12,10 +12,10 @@ from dataclasses import Field, fields
 from typing import Any, cast
 
 from cluster.base.structs import dataclass
+from esnode.base.inputs.reserve import RESERVE_FORM, Reserve, parse_reserve
 from esnode.config import values
-from esnode.config._cluster_port import CLUSTER_PORT, parse_seed_setting
-from esnode.config._ignored_conditions import parse_ignored_conditions
-from esnode.config._speed_curve import parse_curve
+from esnode.config.cluster_port import CLUSTER_PORT, parse_seed_setting
+from esnode.config.ignored_conditions import parse_ignored_conditions
 from esnode.config.name_access import parse_viewer
 from esnode.config.schema import (
     ADDRESS,
@@ -34,9 +34,9 @@ from esnode.config.schema import (
     Key,
     key,
 )
+from esnode.config.speed_curve import parse_curve
 from esnode.config.values import Address
 from esnode.config.work_keys import WorkKeys
-from esnode.inputs.reserve import RESERVE_FORM, Reserve, parse_reserve
 
 DEFAULT_LISTEN_ADDRESS = Address("0.0.0.0", 9100)
 """Same port as node_exporter; change one of them to run both on a host."""

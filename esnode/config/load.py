@@ -14,13 +14,13 @@ from typing import Any, NamedTuple
 
 from cluster.base import system
 from cluster.base.structs import dataclass, replace
+from esnode.base.inputs.documents import BadSyntax, parse_toml
+from esnode.base.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_errors, shortened
+from esnode.base.inputs.files import read_file
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.schema import Key, Parser
 from esnode.config.values import without_credentials
-from esnode.inputs.documents import BadSyntax, parse_toml
-from esnode.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_errors, shortened
-from esnode.inputs.files import read_file
 
 FILE_NAME = "esnode.toml"
 SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
@@ -552,7 +552,7 @@ def _usual_agent_folder(loaded: LoadedConfig, environment: Mapping[str, str]) ->
         return own_folder
     if not os.path.exists(own_folder):  # also if this user may not enter $HOME
         return _SYSTEM_STATE_DIR
-    from esnode.runtime.state_dir import has_agent
+    from esnode.base.state_dir import has_agent
 
     is_in_use = _lasting_state(own_folder) or has_agent(own_folder)
     return own_folder if is_in_use else _SYSTEM_STATE_DIR

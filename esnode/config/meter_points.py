@@ -19,9 +19,9 @@ import math
 import re
 from collections.abc import Callable
 
+from esnode.base.inputs.errors import BadValue, shortened
 from esnode.config.values import parse_text, without_credentials
 from esnode.drivers.meters.spec import POINTS_MAX, PointSpec
-from esnode.inputs.errors import BadValue, shortened
 
 UNITS = {
     "power": "watts",

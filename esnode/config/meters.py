@@ -14,15 +14,15 @@ from urllib.parse import urlsplit
 
 from cluster.base.ids import parse_rack
 from cluster.base.structs import dataclass
-from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
+from cluster.power.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
+from esnode.base.inputs import quantities
+from esnode.base.inputs.errors import BadValue, shortened
+from esnode.base.inputs.names import fold_name, parse_name
 from esnode.config import meter_points, values
 from esnode.config.values import parse_boolean, parse_interval_seconds, parse_text
 from esnode.drivers.meters import spec as specs
 from esnode.drivers.meters.presets import PRESETS
 from esnode.drivers.meters.spec import MeterSpec, PointSpec, Secret
-from esnode.inputs import quantities
-from esnode.inputs.errors import BadValue, shortened
-from esnode.inputs.names import fold_name, parse_name
 
 T = TypeVar("T")
 

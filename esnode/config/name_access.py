@@ -3,8 +3,8 @@
 import ipaddress
 import re
 
+from esnode.base.inputs.errors import BadValue
 from esnode.config.values import parse_text
-from esnode.inputs.errors import BadValue
 
 _HOST_NAME = re.compile(r"(?=.*[a-z])[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63}){0,20}")
 

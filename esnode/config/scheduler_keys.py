@@ -8,10 +8,10 @@ import re
 from collections.abc import Mapping
 
 from cluster.base.structs import base_dataclass
+from esnode.base.inputs.errors import BadValue
 from esnode.config import values
 from esnode.config.history_keys import HistoryKeys
 from esnode.config.schema import BOOLEAN, COUNT, INTERVAL, MODE, RATIO, key
-from esnode.inputs.errors import BadValue
 
 CLASS_KINDS = {"slurm": ("qos", "partition"), "kubernetes": ("priorityclass", "namespace")}
 

@@ -4,7 +4,7 @@ import re
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from esnode.inputs.errors import BadValue
+from esnode.base.inputs.errors import BadValue
 
 _SSH_URL = re.compile(
     r"ssh://(?:(?P<user>[^/]*)@)?(?P<host>\[[^\]/]*\]|[^:/]*)(?::(?P<port>[^/]*))?(?P<path>/.*)?",

@@ -11,9 +11,9 @@ from decimal import Decimal
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from esnode.inputs import quantities
-from esnode.inputs.documents import unique_keys
-from esnode.inputs.errors import BadDocument, BadValue, shortened
+from esnode.base.inputs import quantities
+from esnode.base.inputs.documents import unique_keys
+from esnode.base.inputs.errors import BadDocument, BadValue, shortened
 
 MINIMUM_INTERVAL_SECONDS = 0.1
 """Shorter intervals are usually mistakes (an exporter read ``3`` as 3 ms and used 131 % of a core:
@@ -253,7 +253,7 @@ def parse_rack(value: object) -> str:
     """Parse a rack name."""
     from cluster.base import ids
     from cluster.base.errors import Malformed
-    from esnode.inputs.names import fold_name
+    from esnode.base.inputs.names import fold_name
 
     try:
         return ids.parse_rack(fold_name(str(value).strip()).removeprefix("rack:"))

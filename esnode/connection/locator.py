@@ -8,6 +8,7 @@ from functools import cache
 from pathlib import Path
 
 from cluster.base.structs import replace
+from esnode.base.inputs.errors import BadValue
 from esnode.client import AgentEndpoint, socket_endpoint, url_endpoint
 from esnode.config.load import (
     ConfigError,
@@ -23,7 +24,6 @@ from esnode.config.load import (
 from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.connection.errors import AgentNotFound, InvalidTarget
 from esnode.connection.relay_client import ConnectPolicy
-from esnode.inputs.errors import BadValue
 
 
 @contextmanager
@@ -167,8 +167,8 @@ class AgentLocator:
         The socket identifies the caller, who then gets the names that the port may hide. A
         certificate also rarely names the loopback address.
         """
-        from esnode.runtime._socket_access import admits_this_user
-        from esnode.runtime.state_dir import announced_address
+        from esnode.base.socket_access import admits_this_user
+        from esnode.base.state_dir import announced_address
 
         try:
             folder = self._folder(self._load_config())
@@ -182,7 +182,7 @@ class AgentLocator:
 
         `known` is the previous URL, used while an agent with a dynamic port restarts.
         """
-        from esnode.runtime.state_dir import announced_address
+        from esnode.base.state_dir import announced_address
 
         if named := self._agent_url or self._environment.get("ESNODE_AGENT"):
             return (named if "://" in named else f"http://{named}").rstrip("/")
@@ -245,8 +245,8 @@ def _may_be_another_agent(loaded: LoadedConfig) -> bool:
 
 
 def _not_announced(folder: Path) -> AgentNotFound:
-    from esnode.runtime.gate_socket import read_gate_reason
-    from esnode.runtime.state_dir import has_agent
+    from esnode.base.gate_socket import read_gate_reason
+    from esnode.base.state_dir import has_agent
 
     if has_agent(folder):
         if reason := read_gate_reason(folder):

@@ -13,6 +13,7 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
+from esnode.base.clock import monotonic_seconds
 from esnode.client import (
     TIMEOUT_SECONDS,
     AgentEndpoint,
@@ -24,7 +25,6 @@ from esnode.client import (
 from esnode.connection.channel import Channel, ProcessChannel
 from esnode.connection.errors import ConnectionFailed
 from esnode.connection.relay_server import PROTOCOL
-from esnode.runtime.clock import monotonic_seconds
 
 TRANSIT_SECONDS = 30.0
 """Allowed for the network, on top of a request's own timeout."""

@@ -1,1 +1,5 @@
-"""The local control plane: cooling, preemption and eviction, behind guardrails and an audit log."""
+"""Automatic actions, behind guardrails and an audit log.
+
+These are cooling, preemption, eviction, efficiency profiles (`policy`), actions through Slurm or
+Kubernetes (`schedulers`), and the delivery of `alerts`.
+"""

@@ -11,8 +11,8 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass
-from esnode.readings.schemas._control import HostAbility
-from esnode.runtime._thread_pools import thread_pool
+from esnode.base.thread_pools import thread_pool
+from esnode.model.documents.control import HostAbility
 
 log = structlog.get_logger("esnode.abilities")
 

@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.base.structs import dataclass
-from esnode.power.controller import PowerController
-from esnode.power.dependencies import NoPowerHardware
-from esnode.power.plan._device_views import DeviceView
+from esnode.power.node.controller import PowerController
+from esnode.power.node.dependencies import NoPowerHardware
 from esnode.power.plan.arbiter import ClaimSource
+from esnode.power.plan.device_views import DeviceView
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

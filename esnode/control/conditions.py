@@ -14,26 +14,26 @@ from dataclasses import field
 from itertools import chain
 
 from cluster.base.structs import dataclass, replace
-from cluster.rack.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
-from cluster.rack.domain_ids import domain_argument, rack_domain_id
-from cluster.rack.migration.causes import Cause
-from cluster.rack.migration.policy import NodeConditions
-from cluster.rack.regulator import BudgetControl
-from esnode._cluster_jobs.service import MOVING, why_closed
-from esnode.control._hardware_conditions import braked_gpus
+from cluster.migration.causes import Cause
+from cluster.migration.policy import NodeConditions
+from cluster.power.domain_ids import domain_argument, rack_domain_id
+from cluster.power.regulator import BudgetControl
+from cluster.status.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
+from esnode.base.clock import unix_seconds
 from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.hardware_conditions import braked_gpus
 from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
-from esnode.power.controller import PowerController
+from esnode.jobs.cluster.service import MOVING, why_closed
+from esnode.jobs.manager import WorkloadManager
+from esnode.model.codes import EventCode, EventMessage
+from esnode.model.power_states import SlotState
+from esnode.model.readings.clock_causes import is_brake_only
+from esnode.model.readings.ignoring.entries import IgnoredConditions
+from esnode.power.node.controller import PowerController
+from esnode.power.node.view import power_status_of
 from esnode.power.report.status_rack import describe_domain
-from esnode.power.view import power_status_of
-from esnode.readings._clock_causes import is_brake_only
-from esnode.readings._ignoring.entries import IgnoredConditions
-from esnode.readings._power_states import SlotState
-from esnode.readings.codes import EventCode, EventMessage
-from esnode.runtime.clock import unix_seconds
-from esnode.telemetry._gpu_problems import GpuProblem, gpu_problems
-from esnode.workloads.manager import WorkloadManager
+from esnode.telemetry.gpu_problems import GpuProblem, gpu_problems
 
 SHORTFALL_RATIO = 0.03
 """Smaller shortfalls are ignored because demand is an estimate."""

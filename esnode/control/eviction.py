@@ -10,8 +10,8 @@ An operator's drain is audited but needs no authorization.
 
 from collections.abc import Callable, Iterable
 
-from cluster.rack.migration.effects import MigrationStep
-from cluster.rack.migration.policy import MigrationCause, MigrationProposal
+from cluster.migration.effects import MigrationStep
+from cluster.migration.policy import MigrationCause, MigrationProposal
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import (
     MIGRATION,
@@ -21,9 +21,9 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.migration._transfer.outbound import OutboundMigration
-from esnode.workloads._model.job import Job
-from esnode.workloads._placement.decisions import JobActionPermit
+from esnode.jobs.migration.outbound import OutboundMigration
+from esnode.jobs.model.job import Job
+from esnode.jobs.placement.decisions import JobActionPermit
 
 _EVIDENCE_SOURCES = {MigrationCause.HOT: "thermal monitor", MigrationCause.SHORT: "rack power"}
 

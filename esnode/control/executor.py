@@ -22,6 +22,14 @@ import trio
 
 from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass
+from esnode.base.beat import next_snapshot
+from esnode.base.state_file import (
+    NewerStateFile,
+    read_document,
+    set_aside_damaged,
+    write_document,
+)
+from esnode.base.timer import sleep_aligned
 from esnode.control.audit import AuditFailed, AuditJournal
 from esnode.control.audit.entries import entry_after, entry_before, entry_dry_run, entry_note
 from esnode.control.audit.files import FOLDER
@@ -51,14 +59,6 @@ from esnode.control.guardrails.types import (
     Verdict,
 )
 from esnode.control.kill_switch import end_pause, make_pause, pauses_while_unreadable, read_pauses
-from esnode.runtime._beat import next_snapshot
-from esnode.runtime.state_file import (
-    NewerStateFile,
-    read_document,
-    set_aside_damaged,
-    write_document,
-)
-from esnode.runtime.timer import sleep_aligned
 
 log = structlog.get_logger("esnode.acting")
 

@@ -10,19 +10,19 @@ budget.
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from cluster.rack.conditions import Condition, ConditionKind
-from cluster.rack.equal_shares import imbalance, static_watts
-from cluster.rack.freeze import Freeze, active_freezes, freeze_of
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.rebalancing import GRACE_SECONDS, ROW_ALIVE_SECONDS
+from cluster.power.equal_shares import imbalance, static_watts
+from cluster.power.freeze import Freeze, active_freezes, freeze_of
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.rebalancing import GRACE_SECONDS, ROW_ALIVE_SECONDS
+from cluster.status.conditions import Condition, ConditionKind
+from esnode.base.times import utc_text
 from esnode.control.guardrails.rules import Pause
-from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
-from esnode.runtime.times import utc_text
+from esnode.power.node.controller import PowerController
 
 if TYPE_CHECKING:
     from cluster.node.host import ClusterHost
-    from esnode.power.governor import PowerGovernor
+    from esnode.power.node.governor import PowerGovernor
 
 
 class FreezeMonitor:

@@ -11,15 +11,15 @@ from statistics import fmean
 from typing import NamedTuple
 
 from cluster.base.structs import replace
-from cluster.rack.conditions import Condition, ConditionKind
-from esnode.control._hardware_conditions import braked_gpus
+from cluster.status.conditions import Condition, ConditionKind
+from esnode.base.clock import unix_seconds
+from esnode.control.hardware_conditions import braked_gpus
 from esnode.control.status_conditions import gpu_names
-from esnode.power.controller import PowerController
-from esnode.power.view import _rack_draw_of
-from esnode.readings._domain_draw import exceeded_bound
-from esnode.readings._ignoring.entries import IgnoredConditions, entry_of
-from esnode.readings.snapshot import Snapshot
-from esnode.runtime.clock import unix_seconds
+from esnode.model.domain_draw import exceeded_bound
+from esnode.model.readings.ignoring.entries import IgnoredConditions, entry_of
+from esnode.model.readings.snapshot import Snapshot
+from esnode.power.node.controller import PowerController
+from esnode.power.node.view import _rack_draw_of
 
 _LASTING_SECONDS = 10.0
 """A budget cut takes a few seconds to settle, and a power brake also rides out brief dips."""

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 
 import trio
 
-from cluster.rack.conditions import Condition, ConditionKind
-from cluster.rack.migration.causes import Cause
-from cluster.rack.migration.policy import EvictionRequest
-from esnode._cluster_jobs.evacuation.evictions import EvictionRefused, Evictions, MigrationBackend
+from cluster.migration.causes import Cause
+from cluster.migration.policy import EvictionRequest
+from cluster.status.conditions import Condition, ConditionKind
+from esnode.base.beat import next_snapshot
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import (
@@ -28,12 +28,12 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.readings._job_states import Phase
-from esnode.runtime._beat import next_snapshot
-from esnode.workloads._model.job import Job
-from esnode.workloads._model.records import StopPurpose
-from esnode.workloads._process.process_checks import why_job_protected
-from esnode.workloads.dependencies import JobRefused
+from esnode.jobs.cluster.evacuation.evictions import EvictionRefused, Evictions, MigrationBackend
+from esnode.jobs.dependencies import JobRefused
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.records import StopPurpose
+from esnode.jobs.process.process_checks import why_job_protected
+from esnode.model.job_states import Phase
 
 _POLL_SECONDS = 2.0
 _SETTLE_SECONDS = 10.0

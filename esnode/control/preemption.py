@@ -20,13 +20,13 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job
-from esnode.workloads._model.state import JobTable
-from esnode.workloads._placement.decisions import JobActionPermit, PreemptionRequest
-from esnode.workloads._placement.preemption import shown
-from esnode.workloads._process.process_checks import why_job_protected
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.state import JobTable
+from esnode.jobs.placement.decisions import JobActionPermit, PreemptionRequest
+from esnode.jobs.placement.preemption import shown
+from esnode.jobs.process.process_checks import why_job_protected
+from esnode.model.job_states import Phase
 
 RULE = "make-room"
 POLL_SECONDS = 1.0

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from esnode.base.beat import next_snapshot
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.types import (
@@ -22,12 +23,11 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.readings._job_states import Phase
-from esnode.runtime._beat import next_snapshot
-from esnode.workloads._model.job import Job
-from esnode.workloads._placement.preemption import shown
-from esnode.workloads._process.weights import CpuWeight, read_cpu_weight, read_weight, set_weight
-from esnode.workloads.manager import WorkloadManager
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.job import Job
+from esnode.jobs.placement.preemption import shown
+from esnode.jobs.process.weights import CpuWeight, read_cpu_weight, read_weight, set_weight
+from esnode.model.job_states import Phase
 
 RULE = "less-weight"
 WEIGHT_DIVISOR = 4

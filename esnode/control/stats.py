@@ -2,7 +2,7 @@
 
 from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import Mode
-from esnode.metrics import ControlStats
+from esnode.telemetry.metrics import ControlStats
 
 
 def count_control(rules: Guardrails, now: float) -> ControlStats:

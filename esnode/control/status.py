@@ -8,17 +8,17 @@ actions, its `budget_per_hour`.
 
 from collections.abc import Iterable
 
+from esnode.base.times import utc_text
 from esnode.control.guardrails.leases import Lease
 from esnode.control.guardrails.rules import EVERYTHING, Guardrails, Pause, RecentVerdict
 from esnode.control.guardrails.types import Execute, Proposal
-from esnode.readings.schemas._control import (
+from esnode.model.documents.control import (
     ControlDecision,
     ControlFeature,
     ControlPause,
     ControlStatus,
     ProposedAction,
 )
-from esnode.runtime.times import utc_text
 
 SCHEMA = "esnode.control/1"
 Document = dict[str, object]

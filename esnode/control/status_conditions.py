@@ -8,17 +8,17 @@ reports what it would do.
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.base.structs import replace
-from cluster.rack.conditions import Condition, ConditionKind
-from esnode.control._hardware_conditions import hardware_conditions
-from esnode.control.cooling._ignored_heat import heat_signs
+from cluster.status.conditions import Condition, ConditionKind
+from esnode.control.cooling.ignored_heat import heat_signs
 from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.guardrails.rules import EVERYTHING, GAP_SECONDS, Guardrails
 from esnode.control.guardrails.types import Mode
-from esnode.federation.condition_flags import OBSERVE, RATE_LIMITED, condition_of_flag
-from esnode.readings._clock_causes import is_power_throttled
-from esnode.readings._ignoring.entries import SOURCE_KINDS, entry_of
-from esnode.readings.snapshot import Snapshot
-from esnode.readings.thermal_severity import ThermalLevel, worst_of
+from esnode.control.hardware_conditions import hardware_conditions
+from esnode.federation.status.condition_flags import OBSERVE, RATE_LIMITED, condition_of_flag
+from esnode.model.readings.clock_causes import is_power_throttled
+from esnode.model.readings.ignoring.entries import SOURCE_KINDS, entry_of
+from esnode.model.readings.snapshot import Snapshot
+from esnode.model.readings.thermal_severity import ThermalLevel, worst_of
 
 GPU_EXCLUDED = ConditionKind.GPU_EXCLUDED.value
 POWER_CAPPED = ConditionKind.POWER_CAPPED.value

@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
-from esnode.readings.gpu import GpuIdentity
-from esnode.readings.host import Absence
-from esnode.readings.limits import UNLISTED, UNSUPPORTED
+from esnode.model.readings.gpu import GpuIdentity
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import UNLISTED, UNSUPPORTED
 
 # The sysfs directories to scan, each with the path from an entry to its PCI device.
 _PLACES = {"bus/pci/devices": "", "class/drm": "device", "class/accel": "device"}

@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol
 
-from esnode.drivers._limits_only import read_limits_only, read_range_only
-from esnode.drivers._persistence import set_persistence_mode
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
-from esnode.readings.events import GpuEvent
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.limits import EnforcedLimit
-from esnode.runtime.clock import monotonic_seconds
+from esnode.drivers.limits_only import read_limits_only, read_range_only
+from esnode.drivers.persistence import set_persistence_mode
+from esnode.model.readings.events import GpuEvent
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.limits import EnforcedLimit
 
 _UNKNOWN_USER = "an operator"
 RELEASED = "the GPUs were released by an operator; run `esnode release --resume` to reopen them"

@@ -7,10 +7,10 @@ a driver reload.
 
 from typing import Protocol
 
-from esnode.readings.events import GpuEvent
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.limits import EnforcedLimit
+from esnode.model.readings.events import GpuEvent
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.limits import EnforcedLimit
 
 
 class DriverUnavailable(Exception):

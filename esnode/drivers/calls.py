@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Generic, TypeVar
 
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 
 _Answer = TypeVar("_Answer")
 _StartThread = Callable[[Callable[[], None]], None]

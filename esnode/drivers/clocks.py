@@ -3,7 +3,7 @@
 from typing import Protocol, runtime_checkable
 
 from esnode.drivers.base import GpuDriver
-from esnode.readings.gpu import GpuIdentity
+from esnode.model.readings.gpu import GpuIdentity
 
 
 class ClockLimitRefused(Exception):

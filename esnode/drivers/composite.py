@@ -10,15 +10,15 @@ GPUs of the earlier back ends to get a node-wide index.
 from collections.abc import Sequence
 
 from cluster.base.structs import replace
-from esnode.drivers._limits_only import read_limits_only, read_range_only
-from esnode.drivers._persistence import set_persistence_mode
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
-from esnode.readings.events import GpuEvent
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit
+from esnode.drivers.limits_only import read_limits_only, read_range_only
+from esnode.drivers.persistence import set_persistence_mode
+from esnode.model.readings.events import GpuEvent
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit
 
 NOT_LISTED = "the GPUs have not been discovered yet"
 

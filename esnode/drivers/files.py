@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 
 from cluster.base import system
 from cluster.base.structs import dataclass
-from esnode.inputs.documents import decode_text
-from esnode.inputs.errors import BadDocument
+from esnode.base.inputs.documents import decode_text
+from esnode.base.inputs.errors import BadDocument
 
 MAX_FILE_BYTES = 16 << 20
 """No kernel file that we read is longer; `/proc/1/mountinfo` of a crowded node is about 2 MB."""

@@ -22,9 +22,9 @@ from esnode.drivers.files import (
     read_number,
     read_text,
 )
-from esnode.readings.hardware import FanReading
-from esnode.readings.host import Absence, TemperatureReading
-from esnode.readings.power import PowerSensorReading
+from esnode.model.readings.hardware import FanReading
+from esnode.model.readings.host import Absence, TemperatureReading
+from esnode.model.readings.power import PowerSensorReading
 
 MAX_POWER_WATTS = 100_000.0
 """Higher values indicate a broken sensor."""

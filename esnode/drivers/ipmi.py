@@ -19,10 +19,10 @@ from typing import Self
 
 from cluster.base import system
 from cluster.base.structs import dataclass
+from esnode.base.syscalls import fixed_size_memfd
 from esnode.drivers.hwmon import MAX_POWER_WATTS
-from esnode.readings.host import Absence
-from esnode.readings.power import BmcSensorReading, DcmiPowerReading, PowerSensorReading
-from esnode.runtime.syscalls import fixed_size_memfd
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import BmcSensorReading, DcmiPowerReading, PowerSensorReading
 
 DEVICES = ("/dev/ipmi0", "/dev/ipmi/0", "/dev/ipmidev/0")
 """ipmitool tries these in order and reports only the last error (src/plugins/open/open.c)."""

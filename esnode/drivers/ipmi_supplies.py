@@ -11,8 +11,8 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from esnode.readings.host import Absence
-from esnode.readings.power import SupplyReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import SupplyReading
 
 SUPPLIES_COMMAND = ("sdr", "type", "0x08")
 

@@ -14,8 +14,8 @@ import h2.events
 import h2.exceptions
 import h2.settings
 
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.pod_resources import KubeletError
-from esnode.runtime.clock import monotonic_seconds
 
 METHOD = "/v1.PodResourcesLister/List"
 MAX_ANSWER_BYTES = 64 << 20

@@ -12,7 +12,7 @@ from functools import partial
 from cluster.base import system
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.files import explain_error
-from esnode.readings.hardware import NvmeHealth
+from esnode.model.readings.hardware import NvmeHealth
 
 DEADLINE_SECONDS = 1.0
 

@@ -7,7 +7,7 @@ AER (Advanced Error Reporting) is the PCIe feature that counts link errors.
 
 from pathlib import Path
 
-from esnode.readings.gpu_detail import PcieErrors
+from esnode.model.readings.gpu_detail import PcieErrors
 
 _SEVERITIES = ("correctable", "nonfatal", "fatal")
 

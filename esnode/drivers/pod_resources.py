@@ -9,7 +9,7 @@ and, in its lowest three bits, the wire type. Strings and nested messages are le
 import re
 from collections.abc import Iterator
 
-from esnode.readings.work import Allocation
+from esnode.model.readings.work import Allocation
 
 _DEVICE = re.compile(rb"(?:GPU|MIG)-|nvidia\d")
 """Device ID prefixes used by GPU device plugins."""

@@ -19,8 +19,8 @@ from esnode.drivers.files import (
     read_number,
     read_text,
 )
-from esnode.readings.host import Absence
-from esnode.readings.power import RaplZoneReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import RaplZoneReading
 
 _ZONE_FOLDER = re.compile(r"([a-z]+-rapl(?:-[a-z]+)?)((?::[0-9a-f]+)+)")
 """Control type, then one hexadecimal number a level: ``intel-rapl:a:0``. AMD processors appear

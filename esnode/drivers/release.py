@@ -15,10 +15,10 @@ import trio
 
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
+from esnode.base.clock import boottime_seconds
+from esnode.base.thread_pools import thread_pool
 from esnode.drivers.access import _UNKNOWN_USER, GpuAccess
 from esnode.drivers.device_files import own_device_files
-from esnode.runtime._thread_pools import thread_pool
-from esnode.runtime.clock import boottime_seconds
 
 log = structlog.get_logger("esnode")
 

@@ -9,30 +9,30 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
-from cluster.base._members import MemberState
 from cluster.base.errors import Malformed
 from cluster.base.files import node_folder
 from cluster.base.ids import WORK, NodeId, RackId
+from cluster.base.members import MemberState
 from cluster.base.structs import replace
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.identity.operator_records import NameForgotten, NodeRemoved, NodeRevoked
-from cluster.node.lifecycle import has_left, is_node
-from cluster.node.member_state import state_of
-from cluster.rack.migration.commands import WorkloadCommands, read_workload_commands
-from cluster.rack.migration.ownership import (
+from cluster.migration.commands import WorkloadCommands, read_workload_commands
+from cluster.migration.ownership import (
     OwnershipToken,
     SignedOwnershipToken,
     sign_ownership_token,
 )
-from cluster.rack.model import NodeState, RackState
-from cluster.rack.wire import decode_rack_state
+from cluster.node.lifecycle import has_left, is_node
+from cluster.node.member_state import state_of
+from cluster.status.model import NodeState, RackState
+from cluster.status.wire import decode_rack_state
 from cluster.transport.connection import StreamFailed, StreamRefused
 from cluster.transport.tls import node_id_of
+from esnode.base.clock import unix_seconds
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.federation.service import UNAVAILABLE, ClusterService, NotInCluster
-from esnode.readings.releases import OLDEST_SUPPORTED_VERSION, is_unsupported
-from esnode.runtime.clock import unix_seconds
+from esnode.model.releases import OLDEST_SUPPORTED_VERSION, is_unsupported
 
 if TYPE_CHECKING:
     from cluster.gossip.members import Member

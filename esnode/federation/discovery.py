@@ -4,12 +4,12 @@ import ipaddress
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
-from cluster.base._members import MemberState
 from cluster.base.errors import Malformed
-from cluster.rack.model import MetricsEndpoint
+from cluster.base.members import MemberState
+from cluster.status.model import MetricsEndpoint
 from cluster.transport.addresses import join_address, split_address
-from esnode.federation.status import ClusterSnapshot
-from esnode.readings.schemas._membership import ScrapeTarget
+from esnode.federation.status.document import ClusterSnapshot
+from esnode.model.documents.membership import ScrapeTarget
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.gossip.effects import Equivocated, MemberChanged, Paused
 from cluster.identity.operator_records import SignedRecord
+from esnode.base.times import utc_text
 from esnode.federation.operator_text import OperatorNameLookup, record_line
-from esnode.readings.codes import EventMessage, default_event_code
-from esnode.readings.schemas.events import ClusterEvent
-from esnode.runtime.times import utc_text
+from esnode.model.codes import EventMessage, default_event_code
+from esnode.model.documents.events import ClusterEvent
 
 if TYPE_CHECKING:
     from cluster.membership.peer import Effect

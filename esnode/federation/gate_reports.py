@@ -20,15 +20,15 @@ from cluster.base.ids import NodeId
 from cluster.gossip.messages import Address
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.credentials import load_node
-from cluster.rack.migration.messages import printable
+from cluster.migration.messages import printable
 from cluster.transport import tls
 from cluster.transport.connection import StreamFailed
 from cluster.transport.stream_frames import Hello
 from esnode import __version__
+from esnode.base.beat import next_snapshot
+from esnode.base.thread_pools import thread_pool
 from esnode.federation.service import ClusterService
-from esnode.power.controller import PowerController
-from esnode.runtime._beat import next_snapshot
-from esnode.runtime._thread_pools import thread_pool
+from esnode.power.node.controller import PowerController
 
 if TYPE_CHECKING:
     from cluster.transport.stream import StreamClient

@@ -1,6 +1,6 @@
 """Remembers the agent version of every member, also while it is down and across restarts.
 
-These versions show which members run an unsupported release (see `esnode.readings.releases`). A
+These versions show which members run an unsupported release (see `esnode.model.releases`). A
 member of this rack gossips its own version. Other racks gossip only a *summary*, which counts their
 nodes by version.
 """
@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from cluster.base._members import MemberState
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from cluster.node.member_state import state_of
-from cluster.rack.wire import decode_rack_state
-from esnode.readings.releases import OLDEST_SUPPORTED, Release, parse_release
-from esnode.runtime._beat import next_snapshot
-from esnode.runtime.state_file import StateFile
+from cluster.status.wire import decode_rack_state
+from esnode.base.beat import next_snapshot
+from esnode.base.state_file import StateFile
+from esnode.model.releases import OLDEST_SUPPORTED, Release, parse_release
 
 if TYPE_CHECKING:
     from cluster.gossip.view import GossipView, MemberView

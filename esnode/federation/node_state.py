@@ -1,10 +1,10 @@
 """Condense a snapshot into the node state gossiped to the rack. Stale values are omitted."""
 
-from cluster.rack.model import GPUS_MAX, GpuDigest, NodeState
-from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
-from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.readings.totals import sum_if_complete
-from esnode.telemetry._gpu_problems import faulty_gpus
+from cluster.status.model import GPUS_MAX, GpuDigest, NodeState
+from esnode.model.readings.gpu import HARMFUL_THROTTLE_REASONS
+from esnode.model.readings.snapshot import GpuState, Snapshot
+from esnode.model.totals import sum_if_complete
+from esnode.telemetry.gpu_problems import faulty_gpus
 
 BUSY_RATIO = 0.05
 """A GPU below this utilization is idle."""

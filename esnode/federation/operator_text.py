@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, OperatorId, parse_node_name
-from cluster.identity._log_history import MERGE_KIND
 from cluster.identity.keyring import read_certificate
 from cluster.identity.limit_records import LimitCancelled, decode_limit_command, limit_id
+from cluster.identity.log_history import MERGE_KIND
 from cluster.identity.operator_records import (
     CertificateRevoked,
     NameForgotten,
@@ -22,12 +22,14 @@ from cluster.identity.operator_records import (
     OperatorAdded,
     SignedRecord,
 )
-from cluster.rack.declarations import DECLARATION_KIND, decode_declaration
-from cluster.rack.domain_ids import domain_id_of
-from cluster.rack.freeze import FREEZE_KIND, FreezeCommand, decode_freeze_command
-from cluster.rack.ledger._fallback import FALLBACK_KIND, decode_fallback
-from cluster.rack.ledger._portions import PORTIONS_KIND, decode_portions
-from cluster.rack.ledger.commands import (
+from cluster.migration import queue_rules as _queue_rules
+from cluster.migration.cancellation import is_cancellation
+from cluster.migration.commands import KINDS as WORK_KINDS
+from cluster.migration.commands import Drain, Reclaim, decode_workload_command
+from cluster.power.declarations import DECLARATION_KIND, decode_declaration
+from cluster.power.domain_ids import domain_id_of
+from cluster.power.freeze import FREEZE_KIND, FreezeCommand, decode_freeze_command
+from cluster.power.ledger.commands import (
     KINDS,
     RELEASE_EVIDENCE,
     BudgetSet,
@@ -38,18 +40,16 @@ from cluster.rack.ledger.commands import (
     RetireCommand,
     decode_power_command,
 )
-from cluster.rack.ledger.layout import change_text
-from cluster.rack.migration import _queue_rules
-from cluster.rack.migration._cancellation import is_cancellation
-from cluster.rack.migration.commands import KINDS as WORK_KINDS
-from cluster.rack.migration.commands import Drain, Reclaim, decode_workload_command
-from cluster.rack.units import WATTS_MAX
+from cluster.power.ledger.fallback import FALLBACK_KIND, decode_fallback
+from cluster.power.ledger.layout import change_text
+from cluster.power.ledger.portions import PORTIONS_KIND, decode_portions
+from cluster.power.units import WATTS_MAX
+from esnode.base.inputs.errors import shortened_list
+from esnode.base.times import utc_text
 from esnode.federation import profile_records
-from esnode.inputs.errors import shortened_list
-from esnode.power._wiring.ids import is_circuit_domain
-from esnode.power._wiring.intent import INTENT_KIND, decode_intent
-from esnode.power._wiring.record import WIRING_KIND, decode_wiring
-from esnode.runtime.times import utc_text
+from esnode.power.wiring.ids import is_circuit_domain
+from esnode.power.wiring.intent import INTENT_KIND, decode_intent
+from esnode.power.wiring.record import WIRING_KIND, decode_wiring
 
 NodeNameLookup = Callable[[NodeId], str]
 """Maps a node ID to its name, or to the short ID if the name is unknown."""

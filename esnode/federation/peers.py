@@ -9,9 +9,9 @@ from typing import Protocol
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.commands import WorkloadCommands
-from cluster.rack.migration.ownership import OwnershipToken, SignedOwnershipToken
-from cluster.rack.model import NodeState
+from cluster.migration.commands import WorkloadCommands
+from cluster.migration.ownership import OwnershipToken, SignedOwnershipToken
+from cluster.status.model import NodeState
 
 
 class PeerRequestFailed(Exception):

@@ -30,10 +30,10 @@ from cluster.identity.tokens import parse_token
 from cluster.identity.validity import IN_FORCE, validity_at
 from cluster.node.lifecycle import EnrolmentRefused, is_node, load_local_node, renew_local_node
 from cluster.transport.connection import StreamFailed, StreamRefused
+from esnode.base.clock import unix_seconds
+from esnode.base.inputs.errors import shortened_list
+from esnode.base.times import utc_text
 from esnode.federation.admission import Membership, wait_for_admission
-from esnode.inputs.errors import shortened_list
-from esnode.runtime.clock import unix_seconds
-from esnode.runtime.times import utc_text
 
 if TYPE_CHECKING:
     from cluster.node.host import ClusterHost

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
 from cluster.node.member_state import state_of
-from cluster.rack.conditions import Condition, ConditionKind
-from cluster.rack.model import NodeState, RackBudgetSummary, RackState
-from cluster.rack.report import NodeReport, encode_report
-from cluster.rack.summary import ObservedNode, summarise
-from cluster.rack.wire import encode_node_state
+from cluster.status.conditions import Condition, ConditionKind
+from cluster.status.model import NodeState, RackBudgetSummary, RackState
+from cluster.status.report import NodeReport, encode_report
+from cluster.status.summary import ObservedNode, summarise
+from cluster.status.wire import encode_node_state
 from cluster.transport.addresses import is_ip
 from cluster.transport.resolver import is_loopback
-from esnode.federation._all_clear import all_clear_of
-from esnode.federation.status_warnings import KEY_CONTESTED
-from esnode.readings.schemas.power import DomainStatus
+from esnode.federation.all_clear import all_clear_of
+from esnode.federation.status.warnings import KEY_CONTESTED
+from esnode.model.documents.power import DomainStatus
 
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView

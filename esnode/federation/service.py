@@ -28,30 +28,35 @@ from cluster.identity.credentials import load_node
 from cluster.identity.enrolment import NodeKeys, OpenedInvite, open_invite
 from cluster.identity.operator_records import read_signed_record
 from cluster.identity.tokens import parse_token
+from cluster.migration.messages import printable
 from cluster.node import lifecycle
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
-from cluster.rack._summary_pace import CHECK_SECONDS, SummaryPace, is_paced
-from cluster.rack.conditions import ConditionKind
-from cluster.rack.migration.messages import printable
-from cluster.rack.model import NodeState, RackBudgetSummary
-from cluster.rack.report import RACK, VIEW
-from cluster.rack.wire import encode_node_state, encode_rack_state
+from cluster.status.conditions import ConditionKind
+from cluster.status.model import NodeState, RackBudgetSummary
+from cluster.status.report import RACK, VIEW
+from cluster.status.summary_pace import CHECK_SECONDS, SummaryPace, is_paced
+from cluster.status.wire import encode_node_state, encode_rack_state
 from cluster.transport.binding import BindError, open_same_sockets
+from esnode.base.clock import boottime_seconds, unix_seconds
+from esnode.base.inputs.names import fold_name
 from esnode.config import Config
-from esnode.config._seeds import check_seeds
+from esnode.config.seeds import check_seeds
 from esnode.federation.admission import wait_for_admission
 from esnode.federation.events import ClusterEvents
 from esnode.federation.member_versions import MemberVersions
 from esnode.federation.operator_text import record_line
 from esnode.federation.renewal import RENEWAL, CertificateRenewer
 from esnode.federation.reports import own_summary, rack_reports, view_reports
-from esnode.inputs.names import fold_name
-from esnode.power.controller import PowerController
-from esnode.power.report._fixed_racks import all_fixed_racks
+from esnode.model.documents.verdict import RackVerdict
+from esnode.power.node.controller import PowerController
+from esnode.power.node.view import (
+    _other_circuits_of,
+    _rack_verdict_of,
+    power_status_of,
+    rack_power_of,
+)
+from esnode.power.report.fixed_racks import all_fixed_racks
 from esnode.power.report.status_rack import describe_domain
-from esnode.power.view import _other_circuits_of, _rack_verdict_of, power_status_of, rack_power_of
-from esnode.readings.schemas._verdict import RackVerdict
-from esnode.runtime.clock import boottime_seconds, unix_seconds
 
 if TYPE_CHECKING:
     from cluster.membership.peer import Effect

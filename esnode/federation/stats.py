@@ -5,12 +5,12 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.node.member_state import state_of
-from cluster.rack.conditions import ConditionKind
-from esnode.federation._key_expiry import latest_keys
+from cluster.status.conditions import ConditionKind
 from esnode.federation.service import ClusterService
-from esnode.metrics.model import ClusterStats, Sample
+from esnode.federation.status.key_expiry import latest_keys
+from esnode.telemetry.metrics.model import ClusterStats, Sample
 
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView

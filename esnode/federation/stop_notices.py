@@ -6,7 +6,7 @@ A node that leaves its cluster names the user who asked for that. Its own timeli
 from collections.abc import Callable, Iterable
 
 from cluster.identity.chains import NodeIdentity
-from cluster.rack.migration.messages import printable
+from cluster.migration.messages import printable
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.events import ClusterEvents
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers

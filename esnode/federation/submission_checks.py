@@ -12,13 +12,13 @@ from cluster.base.errors import PeerFault
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
-from cluster.rack.domain_ids import rack_domain_id
-from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, PowerCommand, power_command_of
-from cluster.rack.ledger.domain_config import domain_configs_of
+from cluster.power.domain_ids import rack_domain_id
+from cluster.power.ledger.commands import BudgetSet, GenesisCommand, PowerCommand, power_command_of
+from cluster.power.ledger.domain_config import domain_configs_of
+from esnode.base.times import utc_text
 from esnode.federation.member_versions import MemberVersion, MemberVersions
-from esnode.power._wiring.ids import is_circuit_domain
-from esnode.readings.releases import is_unsupported, upgrade_refusal
-from esnode.runtime.times import utc_text
+from esnode.model.releases import is_unsupported, upgrade_refusal
+from esnode.power.wiring.ids import is_circuit_domain
 
 _NAMES_MAX = 4
 

@@ -20,35 +20,36 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import trio
 
-from cluster.base._members import RESPONDING_STATES, MemberState
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, RackId
+from cluster.base.members import RESPONDING_STATES, MemberState
 from cluster.base.structs import replace
 from cluster.identity.limit_records import TemporaryLimit
 from cluster.identity.operator_log import cached_per_log
-from cluster.rack._summary_pace import is_paced
-from cluster.rack.declarations import declaration_of, divided_domains
-from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
-from cluster.rack.freeze import active_freezes, freeze_of
-from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
-from cluster.rack.ledger.nesting import contained_racks, fixed_racks
-from cluster.rack.model import NodeState, RackState
-from cluster.rack.report import VIEW
-from cluster.rack.units import PowerDomainId
-from cluster.rack.wire import decode_rack_state
-from esnode.federation._all_clear import cleared
-from esnode.federation._rack_reader import (
+from cluster.power.declarations import declaration_of, divided_domains
+from cluster.power.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from cluster.power.freeze import active_freezes, freeze_of
+from cluster.power.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.power.ledger.nesting import contained_racks, fixed_racks
+from cluster.power.units import PowerDomainId
+from cluster.status.model import NodeState, RackState
+from cluster.status.report import VIEW
+from cluster.status.summary_pace import is_paced
+from cluster.status.wire import decode_rack_state
+from esnode.base.clock import unix_seconds
+from esnode.base.steps import Steps, mapped
+from esnode.base.turns import in_turns
+from esnode.federation.all_clear import cleared
+from esnode.federation.discovery import ScrapeTargets
+from esnode.federation.rack_reader import (
     CACHE_SECONDS,
     CONCURRENT_REQUESTS_MAX,
     RackReader,
     request_reports,
 )
-from esnode.federation._tcp_probe import TcpProbe
-from esnode.federation.discovery import ScrapeTargets
-from esnode.federation.freeze_status import describe_freeze
 from esnode.federation.reports import address_line, admission_line
 from esnode.federation.service import ClusterService
-from esnode.federation.status import (
+from esnode.federation.status.document import (
     ClusterSnapshot,
     RemoteView,
     ReportedNodeState,
@@ -56,24 +57,23 @@ from esnode.federation.status import (
     _rack_steps,
     disagreements,
 )
-from esnode.federation.status_warnings import ClusterFaults
-from esnode.power._wiring.ids import rack_tag_in
-from esnode.power._wiring.signed import NO_WIRING, SignedWiring, signed_wiring
-from esnode.power.report._domain.members import slots_of
+from esnode.federation.status.freezes import describe_freeze
+from esnode.federation.status.warnings import ClusterFaults
+from esnode.federation.tcp_probe import TcpProbe
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.documents.membership import RackDetail, ScrapeTarget
+from esnode.model.documents.power import DomainStatus
+from esnode.model.documents.rack_power import RackPowerStatus
+from esnode.model.domain_draw import with_draw
+from esnode.power.report.domain.members import slots_of
 from esnode.power.report.status_remote import SCHEMA as POWER_SCHEMA
 from esnode.power.report.status_remote import (
     RemoteNodeReport,
     describe_nested_domains,
     describe_remote_rack_power,
 )
-from esnode.readings._domain_draw import with_draw
-from esnode.readings.schemas._membership import RackDetail, ScrapeTarget
-from esnode.readings.schemas._rack_power import RackPowerStatus
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.readings.schemas.power import DomainStatus
-from esnode.runtime._steps import Steps, mapped
-from esnode.runtime._turns import in_turns
-from esnode.runtime.clock import unix_seconds
+from esnode.power.wiring.ids import rack_tag_in
+from esnode.power.wiring.signed import NO_WIRING, SignedWiring, signed_wiring
 
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView, RackView
@@ -245,7 +245,7 @@ class ClusterView:
 
     def _snapshot(self, host: "ClusterHost") -> ClusterSnapshot:
         """Return the members and the local faults."""
-        from esnode.power.admin.cuts import budgets_before_cuts
+        from esnode.power.budgets.cuts import budgets_before_cuts
 
         view = host.view()
         now = unix_seconds()

@@ -1,7 +1,7 @@
 """The power gate blocks new workloads until the node's draw is known to be within its cap.
 
 Jobs and simulated loads wait on `PowerGate`. Boot-time units are other processes, so they read the
-gate file instead. `esnode.power._mode` decides the gate's state.
+gate file instead. `esnode.power.mode` decides the gate's state.
 
 Invariant: on a node that enforces a budget, an open gate never carries over to another boot,
 because a reboot resets the devices' power limits.

@@ -16,8 +16,8 @@ __all__ = [
 ]  # fmt: skip
 
 if TYPE_CHECKING:
-    from esnode.sdk._agent import Agent
-    from esnode.sdk._base.errors import (
+    from esnode.sdk.agent import Agent
+    from esnode.sdk.base.errors import (
         EsnodeError,
         Incomplete,
         InvalidRequest,
@@ -27,24 +27,24 @@ if TYPE_CHECKING:
         TimedOut,
         Unreachable,
     )
-    from esnode.sdk._base.outcome import Outcome
-    from esnode.sdk._base.plan import Plan
-    from esnode.sdk._base.progress import Progress
-    from esnode.sdk._operator import Operator
+    from esnode.sdk.base.outcome import Outcome
+    from esnode.sdk.base.plan import Plan
+    from esnode.sdk.base.progress import Progress
+    from esnode.sdk.operator import Operator
 else:
     _MODULES = {
-        "Agent": "_agent",
-        "Operator": "_operator",
-        "Outcome": "_base.outcome",
-        "Plan": "_base.plan",
-        "Progress": "_base.progress",
+        "Agent": "agent",
+        "Operator": "operator",
+        "Outcome": "base.outcome",
+        "Plan": "base.plan",
+        "Progress": "base.progress",
     }
 
     def __getattr__(name):
         """Import on first use, because every CLI command loads this package."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = _MODULES.get(name, "_base.errors")
+        module = _MODULES.get(name, "base.errors")
         return getattr(importlib.import_module(f"{__name__}.{module}"), name)
 
     def __dir__():

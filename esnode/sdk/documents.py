@@ -5,11 +5,11 @@ An older agent omits newer keys, and a newer one may add keys.
 
 from typing import Any, TypedDict
 
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.readings.schemas.events import ClusterEvent
-from esnode.readings.schemas.limits import LimitDocument
-from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
-from esnode.readings.schemas.status import NodeStatus
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.documents.events import ClusterEvent
+from esnode.model.documents.limits import LimitDocument
+from esnode.model.documents.power import DomainStatus, NodePowerStatus
+from esnode.model.documents.status import NodeStatus
 
 __all__ = [
     "ClusterEvent", "ClusterStatus", "DomainStatus", "JobListing", "JobRow", "JobStatus",

@@ -1,1 +1,1 @@
-"""Collects readings and hardware events, and derives a snapshot of the node."""
+"""Collects readings and hardware events into a snapshot of the node, and renders metrics."""

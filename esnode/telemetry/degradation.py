@@ -8,18 +8,18 @@ flags and a *score*.
 """
 
 from cluster.base.structs import dataclass
-from cluster.rack.conditions import ConditionKind
-from esnode.readings._ignoring.entries import IgnoredConditions
-from esnode.readings.events import GpuFault
-from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
-from esnode.readings.snapshot import (
+from cluster.status.conditions import ConditionKind
+from esnode.model.readings.events import GpuFault
+from esnode.model.readings.gpu import HARMFUL_THROTTLE_REASONS
+from esnode.model.readings.ignoring.entries import IgnoredConditions
+from esnode.model.readings.snapshot import (
     DegradationFlag,
     GpuState,
     HealthState,
     InterfaceUsage,
     RatesState,
 )
-from esnode.telemetry._memory_repairs import is_repair_precautionary
+from esnode.telemetry.memory_repairs import is_repair_precautionary
 
 KINDS = (
     "disk_busy",

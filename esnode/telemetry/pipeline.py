@@ -1,6 +1,6 @@
 """Turn raw readings into node snapshots and state changes.
 
-The pipeline does no I/O, logging or clock reads. `esnode.daemon.node` drives it in real time, and
+The pipeline does no I/O, logging or clock reads. `esnode.agent.node` drives it in real time, and
 simulations in virtual time.
 
 A `Reading` holds the latest sample of every collector. A `Snapshot` adds what is derived from
@@ -11,13 +11,10 @@ into one snapshot.
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings._ignoring.entries import IgnoredConditions
-from esnode.readings.power import IpmiReading
-from esnode.readings.sample import Reading, SourceStatus
-from esnode.readings.snapshot import DegradationFlag, HealthState, Snapshot
-from esnode.telemetry._fabric_start import FabricStartTracker
-from esnode.telemetry._gpu_problems import with_pending_recovery
-from esnode.telemetry._lasting_flags import LastingFlags
+from esnode.model.readings.ignoring.entries import IgnoredConditions
+from esnode.model.readings.power import IpmiReading
+from esnode.model.readings.sample import Reading, SourceStatus
+from esnode.model.readings.snapshot import DegradationFlag, HealthState, Snapshot
 from esnode.telemetry.degradation import Thresholds, diagnose
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
 from esnode.telemetry.derive.app import AppDeriver
@@ -26,6 +23,9 @@ from esnode.telemetry.derive.gpu import GpuDeriver, _estimated_draw_watts, total
 from esnode.telemetry.derive.host import HostDeriver
 from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from esnode.telemetry.derive.work import CgroupDeriver
+from esnode.telemetry.fabric_start import FabricStartTracker
+from esnode.telemetry.gpu_problems import with_pending_recovery
+from esnode.telemetry.lasting_flags import LastingFlags
 
 PERSISTENCE_OFF = (
     "whenever no process has this GPU open, the driver forgets its power limit and must "

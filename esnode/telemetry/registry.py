@@ -10,15 +10,13 @@ from typing import TYPE_CHECKING
 
 from cluster.base import system
 from cluster.base.structs import replace
+from esnode.base.clock import monotonic_seconds
 from esnode.config import Config, simulated_hardware_file
 from esnode.drivers.access import GatedGpuDriver, GpuAccess
 from esnode.drivers.base import GpuDriver
 from esnode.drivers.ipmi import ProcessRunner
-from esnode.readings.app import display_url
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.readings.app import display_url
 from esnode.telemetry.collectors import ipmi_total
-from esnode.telemetry.collectors._sensor_records import DUMP_DEADLINES
-from esnode.telemetry.collectors._thermal_margins import MarginCheck
 from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.clock import ClockCollector
 from esnode.telemetry.collectors.cpu import CpuCollector
@@ -33,10 +31,12 @@ from esnode.telemetry.collectors.numa import NumaCollector
 from esnode.telemetry.collectors.power import PowerCollector
 from esnode.telemetry.collectors.rdma import RdmaCollector
 from esnode.telemetry.collectors.root import HostRoot
+from esnode.telemetry.collectors.sensor_records import DUMP_DEADLINES
 from esnode.telemetry.collectors.system import SystemCollector
 from esnode.telemetry.collectors.systemd import DEADLINE_SECONDS as UNITS_DEADLINE_SECONDS
 from esnode.telemetry.collectors.systemd import UnitsCollector
 from esnode.telemetry.collectors.textfile import TextfileCollector
+from esnode.telemetry.collectors.thermal_margins import MarginCheck
 from esnode.telemetry.degradation import Thresholds
 from esnode.telemetry.derive.power import EnergyPrice
 from esnode.telemetry.pipeline import PipelineSettings
@@ -44,7 +44,7 @@ from esnode.telemetry.scheduler import CollectionPlan, ScheduledCollector
 
 if TYPE_CHECKING:
     from esnode.drivers.simulated.driver import SimulatedGpus
-    from esnode.readings.gpu import GpuIdentity
+    from esnode.model.readings.gpu import GpuIdentity
 
 APP_DEADLINE_SECONDS = 2.0
 POWER_INTERVAL_SECONDS_MAX = 60.0

@@ -14,8 +14,8 @@ from typing import Any
 import trio
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.sample import Reading
-from esnode.readings.system import UnitsReading
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.system import UnitsReading
 from esnode.telemetry.collectors.base import Collector, Discovery, FanOutCollector
 from esnode.telemetry.worker import Call, Clock, PollTiming, Worker, WorkerPool
 

@@ -18,7 +18,7 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.sample import Sample, SourceStatus
+from esnode.model.readings.sample import Sample, SourceStatus
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 
 log = structlog.get_logger("esnode.collect")

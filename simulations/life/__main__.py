@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from simulations.driver import OK, VIOLATED, Parser, emit, run_all
-from simulations.life._coverage import Coverage
+from simulations.life.coverage import Coverage
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import NODES, OPERATIONS
 from simulations.life.runner import Plan, Result, run_life, shrink

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from statistics import fmean
 
-from simulations.life._draws import limit_watts, wall_watts
 from simulations.life.cluster import Cluster, Outcome
+from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.expectations import Limit
 from simulations.life.hardware import MODEL
 from simulations.life.server import Server

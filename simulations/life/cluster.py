@@ -16,13 +16,13 @@ from click.testing import CliRunner
 
 from cluster.identity.operator_log import merge_records
 from cluster.identity.operator_records import SignedRecord
-from cluster.rack.domain_ids import domain_argument, domain_id_of, is_rack_domain
-from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of, read_domain_configs
-from cluster.rack.ledger.nesting import contained_racks, fixed_racks
-from cluster.rack.units import PowerDomainId
+from cluster.power.domain_ids import domain_argument, domain_id_of, is_rack_domain
+from cluster.power.ledger.domain_config import DomainConfig, domain_configs_of, read_domain_configs
+from cluster.power.ledger.nesting import contained_racks, fixed_racks
+from cluster.power.units import PowerDomainId
 from esnode.cli import cli
-from esnode.power._wiring.ids import is_circuit_domain
-from esnode.sdk._base.log import POST_PATH
+from esnode.power.wiring.ids import is_circuit_domain
+from esnode.sdk.base.log import POST_PATH
 from simulations.life import sandbox
 from simulations.life.expectations import Budget, Expectations, StaticCap
 from simulations.life.hardware import Hardware, Process

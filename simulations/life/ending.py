@@ -10,23 +10,23 @@ import trio
 
 from esnode.drivers.simulated.machine import METER_LOST
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
-from esnode.power.view import rack_power_of
+from esnode.power.node.view import rack_power_of
 from simulations.life import operations
-from simulations.life._cabling_operations import why_cabling_remains
-from simulations.life._feed_operations import drill, remove_fallback, restore_feeds
-from simulations.life._lower_bound import learned_watts
-from simulations.life._second_feed_operations import drill_second_feed
-from simulations.life._wiring_operations import (
+from simulations.life.cabling_operations import why_cabling_remains
+from simulations.life.cluster import ADMIN, Cluster, Skip
+from simulations.life.feed_operations import drill, remove_fallback, restore_feeds
+from simulations.life.hardware import MODEL
+from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
+from simulations.life.lower_bound import learned_watts
+from simulations.life.maintenance_operations import undrain
+from simulations.life.second_feed_operations import drill_second_feed
+from simulations.life.server import Server
+from simulations.life.site_operations import why_site_is_not_applied, why_site_remains
+from simulations.life.wiring_operations import (
     is_parked_by_wiring,
     why_wiring_is_not_applied,
     why_wiring_remains,
 )
-from simulations.life.cluster import ADMIN, Cluster, Skip
-from simulations.life.hardware import MODEL
-from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
-from simulations.life.maintenance_operations import undrain
-from simulations.life.server import Server
-from simulations.life.site_operations import why_site_is_not_applied, why_site_remains
 
 _CONVERGE_SECONDS = 60.0
 _RELEASE_SECONDS = 120.0

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import TypeVar
 
-from simulations.life._circuits import Circuits
+from simulations.life.circuits import Circuits
 
 _Signed = TypeVar("_Signed", "Budget", "StaticCap")
 

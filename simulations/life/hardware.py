@@ -7,6 +7,7 @@ from math import inf
 from pathlib import Path
 
 from cluster.base.structs import replace
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.simulated.changes import INLET_DEFAULT_CELSIUS, apply_event
 from esnode.drivers.simulated.clocks import Clocks, read_host_boot_id
 from esnode.drivers.simulated.machine import (
@@ -21,12 +22,11 @@ from esnode.drivers.simulated.machine import (
 from esnode.drivers.simulated.parts import PARTS, canonical_spec
 from esnode.drivers.simulated.physics import advance
 from esnode.drivers.simulated.store import Plan, StoreFailed
-from esnode.runtime.clock import monotonic_seconds
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job
-from esnode.workloads._model.outcome import CheckpointOutcome
-from esnode.workloads._process.adapters import AdapterFailed, AttemptStatus, JobAllocation
-from simulations.power._defects import Defects
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.outcome import CheckpointOutcome
+from esnode.jobs.process.adapters import AdapterFailed, AttemptStatus, JobAllocation
+from simulations.power.defects import Defects
 
 MODEL = PARTS["h100"]
 _CHECKPOINT_FOLDER = "ck"

@@ -8,8 +8,8 @@ from weakref import WeakKeyDictionary
 
 import httpx
 
-from esnode.api import web
-from esnode.api.control_socket import Caller
+from esnode.agent.api import web
+from esnode.agent.api.control_socket import Caller
 
 _BODY = "simulations.body"
 _ROUTES: WeakKeyDictionary[web.App, list[tuple[list[str], list[str], web.Route]]] = (

@@ -7,17 +7,17 @@ from math import inf
 
 import trio
 
-from cluster.rack.ledger._fallback import Fallback
+from cluster.power.ledger.fallback import Fallback
 from esnode.drivers.simulated.machine import Gpu
 from esnode.drivers.simulated.physics import chassis_power_watts
-from esnode.power.view import rack_power_of
-from simulations.life._breaker_checks import BreakerChecks
-from simulations.life._draws import limit_watts, wall_watts
-from simulations.life._intent import IntentCheck
-from simulations.life._job_checks import JobChecks
+from esnode.power.node.view import rack_power_of
+from simulations.life.breaker_checks import BreakerChecks
 from simulations.life.cluster import Cluster
+from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.expectations import Limit
 from simulations.life.hardware import MODEL, Process
+from simulations.life.intent import IntentCheck
+from simulations.life.job_checks import JobChecks
 from simulations.life.server import REST_WATTS_PER_GPU, Server
 
 MARGIN_RATIO = 0.03

@@ -9,9 +9,9 @@ import trio
 import trio.lowlevel
 
 from cluster.base.structs import replace
-from esnode.power._mode import NOT_SET
-from esnode.sdk._work.run_selection import RunSelection
-from esnode.workloads._model.records import Result
+from esnode.jobs.model.records import Result
+from esnode.power.mode import NOT_SET
+from esnode.sdk.jobs.run_selection import RunSelection
 from simulations.life.sandbox import _do_nothing, patch
 
 
@@ -38,7 +38,7 @@ def _check_only_live_members() -> None:
 
 def _ignore_rows() -> None:
     _wrap(
-        "cluster.rack.power_domain:PowerDomain.ceiling_watts",
+        "cluster.power.domain:PowerDomain.ceiling_watts",
         lambda ceiling, domain, *given: (
             10_000 if domain.domain_id.startswith("row:") else ceiling(domain, *given)
         ),
@@ -47,7 +47,7 @@ def _ignore_rows() -> None:
 
 def _grade_without_caps() -> None:
     _wrap(
-        "esnode.power.report._domain.enforcement:grade_enforcement",
+        "esnode.power.report.domain.enforcement:grade_enforcement",
         lambda grade, *given, **named: grade(*given, **named | {"limit_watts": None}),
     )
 
@@ -74,8 +74,8 @@ def _back_up_in_the_same_rack() -> None:
     def rank(ranked_peers: Callable[..., list[Any]], sender: Any) -> list[object]:
         return sorted(ranked_peers(sender), key=lambda peer: peer.rack != sender.peers.own().rack)
 
-    patch("esnode._cluster_jobs.recovery.backup_sender:BackupSender._is_remote", lambda *_: False)
-    _wrap("esnode._cluster_jobs.recovery.backup_sender:BackupSender._ranked_peers", rank)
+    patch("esnode.jobs.cluster.recovery.backup_sender:BackupSender._is_remote", lambda *_: False)
+    _wrap("esnode.jobs.cluster.recovery.backup_sender:BackupSender._ranked_peers", rank)
 
 
 def _close_backups_once() -> None:
@@ -87,8 +87,8 @@ def _close_backups_once() -> None:
     async def skip(store: object) -> None:
         await trio.lowlevel.checkpoint()
 
-    _wrap("esnode._cluster_jobs.recovery.backup_sender:BackupSender._due_closings", once)
-    patch("esnode._cluster_jobs.recovery.backup_store:BackupStore._reconcile_appeared", skip)
+    _wrap("esnode.jobs.cluster.recovery.backup_sender:BackupSender._due_closings", once)
+    patch("esnode.jobs.cluster.recovery.backup_store:BackupStore._reconcile_appeared", skip)
 
 
 def _open_gate_at_start() -> None:
@@ -100,7 +100,7 @@ def _open_gate_at_start() -> None:
 
 def _ignore_limits_on_rows() -> None:
     _wrap(
-        "cluster.rack.power:RackPower.apply_limits",
+        "cluster.power.rack_power:RackPower.apply_limits",
         lambda apply, power, limits, *given, domain_id: apply(
             power, [] if domain_id.startswith("row:") else limits, *given, domain_id=domain_id
         ),
@@ -116,7 +116,7 @@ def _never_age_feed_readings() -> None:
 
 def _ignore_absent_nodes() -> None:
     for module in ("limit_enforcer", "continuous_budget"):
-        patch(f"cluster.rack.{module}:highest_draw_watts", lambda *_: 0)
+        patch(f"cluster.power.{module}:highest_draw_watts", lambda *_: 0)
 
 
 def _keep_circuits_raised() -> None:
@@ -130,7 +130,7 @@ def _keep_circuits_raised() -> None:
 
 def _let_last_budget_win() -> None:
     _wrap(
-        "cluster.rack.ledger.domain_config:_Budgets._lowest",
+        "cluster.power.ledger.domain_config:_Budgets._lowest",
         lambda lowest, budgets, records: lowest(
             budgets, [max(records, key=lambda signed: signed.record.sequence)]
         ),
@@ -139,20 +139,20 @@ def _let_last_budget_win() -> None:
 
 def _need_ledger_and_slot() -> None:
     _wrap(
-        "esnode.power._mode:_owes_cap",
+        "esnode.power.mode:_owes_cap",
         lambda owes_cap, facts: facts.has_ledger and owes_cap(replace(facts, has_ledger=False)),
     )
 
 
 def _forget_stored_token() -> None:
     _wrap(
-        "cluster.rack.migration.source:MigrationSource.__init__",
+        "cluster.migration.source:MigrationSource.__init__",
         lambda initialize, source, plan, **_: initialize(source, plan),
     )
 
 
 def _add_stale_readings() -> None:
-    module = "esnode.power.measure.external_meters._history"
+    module = "esnode.power.measure.external_meters.history"
     patch(
         f"{module}:SamePeriodSum.update",
         lambda _, polls, now: sum(poll.watts for poll in polls.values()),
@@ -161,14 +161,14 @@ def _add_stale_readings() -> None:
 
 def _keep_shares_at_shutdown() -> None:
     patch(
-        "esnode.power.controller:PowerController.return_shares",
+        "esnode.power.node.controller:PowerController.return_shares",
         _do_nothing,
     )
 
 
 def _take_throttled_draw_for_demand() -> None:
     _wrap(
-        "esnode.power.measure.demand._hold:DemandHold.observe",
+        "esnode.power.measure.demand.hold:DemandHold.observe",
         lambda observe, *given, **named: observe(*given, **named | {"is_throttled": False}),
     )
 
@@ -183,12 +183,12 @@ def _store_budget_as_confirmation() -> None:
         }
         return original(store, signed.values(), claimed)
 
-    _wrap("esnode.power.rack._confirmations:ConfirmationStore.update", update)
+    _wrap("esnode.power.rack.confirmations:ConfirmationStore.update", update)
 
 
 def _vacate_busy_node() -> None:
     is_vacant = patch(
-        "esnode.power._departure:Departure.is_vacant",
+        "esnode.power.node.departure:Departure.is_vacant",
         property(lambda self: self._is_drained if self.stop is None else is_vacant.fget(self)),
     )
 
@@ -197,14 +197,14 @@ def _ignore_success_during_stop() -> None:
     def result(original: Callable[..., Result], job: Any, end: Any) -> Result:
         return original(job, replace(end, is_own=False) if job.stop else end)
 
-    _wrap("esnode.workloads._model.outcome:_result", result)
+    _wrap("esnode.jobs.model.outcome:_result", result)
 
 
 def _stop_without_saving() -> None:
     async def saved(*_: object, **__: object) -> bool:
         return True
 
-    patch("esnode.workloads._process.runner:JobRunner._request_checkpoint", saved)
+    patch("esnode.jobs.process.runner:JobRunner._request_checkpoint", saved)
 
 
 def _start_jobs_during_shutdown() -> None:
@@ -212,13 +212,13 @@ def _start_jobs_during_shutdown() -> None:
         manager._shutdown_monotonic_seconds = None
         original(manager, *given)
 
-    patch("esnode.workloads.manager:WorkloadManager.stop_starting", lambda *_: None)
-    _wrap("esnode.workloads.manager:WorkloadManager._start_runner", start)
+    patch("esnode.jobs.manager:WorkloadManager.stop_starting", lambda *_: None)
+    _wrap("esnode.jobs.manager:WorkloadManager._start_runner", start)
 
 
 def _count_wall_time() -> None:
     patch(
-        "esnode.workloads._model.state:_used_seconds",
+        "esnode.jobs.model.state:_used_seconds",
         lambda job, record: job.run_seconds(record.at_unix_seconds),
     )
 
@@ -230,7 +230,7 @@ def _returning(target: str, value: object) -> Callable[[], object]:
 MUTANTS: Mapping[str, Mutant] = {
     "observer-loses-ledger": Mutant(
         summary="a node that only observed counts its ledger as lost",
-        inject=_returning("esnode.power.controller:has_gate_file", False),
+        inject=_returning("esnode.power.node.controller:has_gate_file", False),
     ),
     "budget-raises-site-limit": Mutant(
         summary="a budget ignores the limit that the site had set",
@@ -244,7 +244,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "revocation-revives-limits": Mutant(
         summary="removing a key revives the limits that it cancelled",
-        inject=_returning("esnode.sdk._base.log:renewed_cancellations", ()),
+        inject=_returning("esnode.sdk.base.log:renewed_cancellations", ()),
     ),
     "gap-counts-as-met": Mutant(
         summary="a limit's record that stops early counts as complete",
@@ -262,15 +262,15 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "stop-drops-backup": Mutant(
         summary="a job loses its backup when its user stops it",
-        inject=_returning("esnode._cluster_jobs.recovery.backup_sender:stopped_state", ""),
+        inject=_returning("esnode.jobs.cluster.recovery.backup_sender:stopped_state", ""),
     ),
     "freeze-keeps-shares": Mutant(
         summary="frozen nodes keep the unequal shares that they have",
-        inject=_returning("cluster.rack.rebalancing:imbalance", ({}, {})),
+        inject=_returning("cluster.power.rebalancing:imbalance", ({}, {})),
     ),
     "freeze-uses-peak": Mutant(
         summary="a frozen node uses all that its shares allow",
-        inject=_returning("esnode.power.governor:static_watts", 10_000),
+        inject=_returning("esnode.power.node.governor:static_watts", 10_000),
     ),
     "cap-ignores-row": Mutant(
         summary="a node's cap follows its rack and the site, but not its row", inject=_ignore_rows
@@ -288,15 +288,15 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "apply-undoes-cuts": Mutant(
         summary="site apply always undoes cuts",
-        inject=lambda: patch("esnode.sdk._power.site:within_cut", lambda *budget, **_: budget),
+        inject=lambda: patch("esnode.sdk.power.site:within_cut", lambda *budget, **_: budget),
     ),
     "apply-raises-early": Mutant(
         summary="site apply raises without waiting for its cuts",
-        inject=_returning("esnode.sdk._power.site:SitePlan._bounds_before_raising", ()),
+        inject=_returning("esnode.sdk.power.site:SitePlan._bounds_before_raising", ()),
     ),
     "lost-feed-unnoticed": Mutant(
         summary="a fallback stays lifted whatever the meters show",
-        inject=_returning("cluster.rack._feeds:FeedWatch.update", ""),
+        inject=_returning("cluster.power.feeds:FeedWatch.update", ""),
     ),
     "feed-reading-never-ages": Mutant(
         summary="a gossiped reading of a feed stays fresh", inject=_never_age_feed_readings
@@ -317,43 +317,43 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "handover-ignores-unheard": Mutant(
         summary="the site's limits are lifted before every peer was heard",
-        inject=lambda: patch("esnode.power._handover:SILENT_SECONDS", -1.0),
+        inject=lambda: patch("esnode.power.node.handover:SILENT_SECONDS", -1.0),
     ),
     "token-forgotten": Mutant(
         summary="a migration resumes without its stored token", inject=_forget_stored_token
     ),
     "supplies-never-fail": Mutant(
         summary="a node's portions assume that all its supplies work",
-        inject=_returning("esnode.power._wiring.electrical:spare_count", 0),
+        inject=_returning("esnode.power.wiring.electrical:spare_count", 0),
     ),
     "phases-not-rotated": Mutant(
         summary="a rack's phases count on the busway's lines of the same names",
         inject=lambda: _wrap(
-            "esnode.power._wiring.busway:_connected_phases",
+            "esnode.power.wiring.busway:_connected_phases",
             lambda connected, wiring: connected(replace(wiring, lines=())),
         ),
     ),
     "intent-unsigned": Mutant(
         summary="a site file that is applied in part looks healthy",
-        inject=_returning("esnode.sdk._power.site:sign_intent", None),
+        inject=_returning("esnode.sdk.power.site:sign_intent", None),
     ),
     "stale-readings-added": Mutant(
         summary="a dead meter's last reading counts beside a new one", inject=_add_stale_readings
     ),
     "confirmations-forgotten": Mutant(
         summary="after an outage, an absent node counts at the highest budget ever signed",
-        inject=_returning("esnode.power.rack._confirmations:ConfirmationStore.load", None),
+        inject=_returning("esnode.power.rack.confirmations:ConfirmationStore.load", None),
     ),
     "budget-marker-unread": Mutant(
         summary="a node with a blank state directory runs uncapped",
-        inject=lambda: patch("esnode.power.enforce._budget_marker:BudgetMarker.load", _do_nothing),
+        inject=lambda: patch("esnode.power.enforce.budget_marker:BudgetMarker.load", _do_nothing),
     ),
     "shutdown-keeps-shares": Mutant(
         summary="a node takes its shares with it", inject=_keep_shares_at_shutdown
     ),
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",
-        inject=_returning("esnode.accounting.recorder:UsageRecorder._note_loss", None),
+        inject=_returning("esnode.insights.accounting.recorder:UsageRecorder._note_loss", None),
     ),
     "throttled-draw-is-demand": Mutant(
         summary="a throttled GPU's demand is its draw", inject=_take_throttled_draw_for_demand
@@ -367,7 +367,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "every-job-restarts": Mutant(
         summary="every interrupted job starts again",
-        inject=_returning("esnode.workloads._model.outcome:may_restart_after_interruption", True),
+        inject=_returning("esnode.jobs.model.outcome:may_restart_after_interruption", True),
     ),
     "stop-hides-success": Mutant(
         summary="a job that succeeds during a stop or migration is not recorded as succeeded",
@@ -378,7 +378,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "shutdown-ignores-jobs": Mutant(
         summary="a shutdown neither saves nor requeues the jobs",
-        inject=lambda: patch("esnode.workloads.manager:WorkloadManager.shut_down", _do_nothing),
+        inject=lambda: patch("esnode.jobs.manager:WorkloadManager.shut_down", _do_nothing),
     ),
     "shutdown-starts-jobs": Mutant(
         summary="a queued job starts during a shutdown", inject=_start_jobs_during_shutdown
@@ -388,61 +388,61 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "crashes-uncounted": Mutant(
         summary="a job that crashes its node starts again at every boot",
-        inject=_returning("esnode.workloads._model.outcome:_crashes", 0),
+        inject=_returning("esnode.jobs.model.outcome:_crashes", 0),
     ),
     "clock-step-ends-limit": Mutant(
         summary="a step of the wall clock ends a running limit",
-        inject=_returning("esnode.power.rack._limit_clock:LimitClock._running_at", {}),
+        inject=_returning("esnode.power.rack.limit_clock:LimitClock._running_at", {}),
     ),
     "queues-not-shared": Mutant(
         summary="each node serves its own queue first",
         inject=lambda: patch(
-            "esnode._cluster_jobs.queue.queue_exchange:QueueExchange._partners", lambda _: []
+            "esnode.jobs.cluster.queue.queue_exchange:QueueExchange._partners", lambda _: []
         ),
     ),
     "wide-job-holds-nothing": Mutant(
         summary="small jobs take each GPU that a wide job waits for",
-        inject=_returning("esnode.workloads.scheduler._cluster_order:QueueState._node_to_hold", ""),
+        inject=_returning("esnode.jobs.placement.rules.cluster_order:QueueState._node_to_hold", ""),
     ),
     "backfill-ignores-limits": Mutant(
         summary="a job of any length takes the GPUs that a wide job holds",
-        inject=_returning("esnode.workloads.scheduler._cluster_order:ends_before", True),
+        inject=_returning("esnode.jobs.placement.rules.cluster_order:ends_before", True),
     ),
     "extension-delays-holder": Mutant(
         summary="a backfilled job may raise its limit beyond the holder's start",
-        inject=_returning("esnode.workloads._placement.local_scheduler:first_passed", None),
+        inject=_returning("esnode.jobs.placement.local_scheduler:first_passed", None),
     ),
     "waiting-jobs-stay": Mutant(
         summary="a job whose turn has come on another node is not sent there",
-        inject=_returning("esnode.workloads._placement.cluster_queue:ClusterQueue.may_ask", False),
+        inject=_returning("esnode.jobs.placement.cluster_queue:ClusterQueue.may_ask", False),
     ),
     "wait-covers-one-job": Mutant(
         summary="a wait for a name ends with the first job of that name",
         inject=lambda: patch(
-            "esnode.sdk._work.wait_selection:select_runs",
+            "esnode.sdk.jobs.wait_selection:select_runs",
             lambda runs, *_, **__: RunSelection(sorted(runs)[-1:], {}, []),
         ),
     ),
     "wait-hides-failures": Mutant(
         summary="a wait leaves out a job that failed before the wait began",
         inject=lambda: patch(
-            "esnode.sdk._work.run_selection:_correction", lambda failure, runs, _: runs[-1]
+            "esnode.sdk.jobs.run_selection:_correction", lambda failure, runs, _: runs[-1]
         ),
     ),
     "wait-stays-on-one-node": Mutant(
         summary="a wait does not search for a job whose node is silent",
-        inject=_returning("esnode.sdk._work.waiting:JobWatch._switch_to_later_owner", False),
+        inject=_returning("esnode.sdk.jobs.waiting:JobWatch._switch_to_later_owner", False),
     ),
     "reserve-decays-without-evidence": Mutant(
         summary="the learned reserve falls towards the least that the meter proves",
-        inject=_returning("esnode.power.plan._reserve_learner:_most_watts", 0.0),
+        inject=_returning("esnode.power.plan.reserve_learner:_most_watts", 0.0),
     ),
     "restart-forgets-reserve": Mutant(
         summary="an agent starts with the configured reserve",
-        inject=_returning("esnode.power.measure._chassis:NodeChassis.inherit_reserve", None),
+        inject=_returning("esnode.power.measure.chassis:NodeChassis.inherit_reserve", None),
     ),
     "reboot-unnoticed": Mutant(
         summary="a process of a later boot holds a job back",
-        inject=_returning("esnode.workloads._process.runner:JobRunner.has_rebooted", False),
+        inject=_returning("esnode.jobs.process.runner:JobRunner.has_rebooted", False),
     ),
 }

@@ -12,8 +12,8 @@ from typing import TypeVar
 
 from esnode.drivers.simulated.machine import CoolingSet
 from simulations.life import claims
-from simulations.life._draws import wall_watts
 from simulations.life.cluster import ADMIN, SPARE, Cluster, Outcome, Skip
+from simulations.life.draws import wall_watts
 from simulations.life.expectations import Job, Limit
 from simulations.life.hardware import _CHECKPOINT_FOLDER, MODEL
 from simulations.life.invariants import MARGIN_RATIO

@@ -16,13 +16,13 @@ from importlib import import_module
 from pathlib import Path
 
 from simulations.driver import describe_exception
-from simulations.life._lower_bound import count_check, has_lower_bound
-from simulations.life._preconditions import with_preconditions
 from simulations.life.cluster import Cluster, Skip, Violation
 from simulations.life.ending import end_life
 from simulations.life.invariants import Invariants
+from simulations.life.lower_bound import count_check, has_lower_bound
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS
+from simulations.life.preconditions import with_preconditions
 from simulations.life.steps import (
     Step,
     _drill_steps,
@@ -39,10 +39,10 @@ _CPU_SECONDS_PER_SECOND = 1.0
 _ENDING_SECONDS = 180
 _SHRINK_RUNS_MAX = 60
 _PRELOADED = (
-    "esnode.cli.cluster", "esnode.cli.job", "esnode.cli.policy", "esnode.cli.power",
-    "esnode.cli.shared", "esnode.accounting", "esnode.policy", "esnode.power",
-    "esnode.telemetry.collectors", "esnode._cluster_jobs", "esnode.migration",
-    "esnode.workloads._process", "cluster.node",
+    "esnode.cli.cluster", "esnode.cli.jobs", "esnode.cli.policy", "esnode.cli.power",
+    "esnode.cli.shared", "esnode.insights.accounting", "esnode.control.policy", "esnode.power",
+    "esnode.telemetry.collectors", "esnode.jobs.cluster", "esnode.jobs.migration",
+    "esnode.jobs.process", "cluster.node",
 )  # fmt: skip
 
 

@@ -20,12 +20,12 @@ import trio
 from cluster.gossip.settings import GossipSettings
 from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
 from cluster.node.host import HostSettings
-from cluster.rack.wire import decode_node_state
-from esnode.api.endpoints import Endpoints
-from esnode.api.web import ASGIApp
+from cluster.status.wire import decode_node_state
+from esnode.agent.api.endpoints import Endpoints
+from esnode.agent.api.web import ASGIApp
+from esnode.base.clock import unix_seconds
 from esnode.client import AgentEndpoint, AgentStopped
 from esnode.control.cooling.policy import ThermalSettings
-from esnode.runtime.clock import unix_seconds
 from simulations.life import http, network
 from simulations.life.loop import Loop
 from simulations.life.server import CURRENT, Server
@@ -72,7 +72,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "os:fsync": _sync,
         # GPUs and job processes
         "esnode.drivers.simulated.driver:Store": lambda *_, **__: CURRENT.get().access,
-        "esnode.daemon._assembly.workloads:_adapter": lambda *_: CURRENT.get().access,
+        "esnode.agent.assembly.workloads:_adapter": lambda *_: CURRENT.get().access,
         # The cluster's network
         "esnode.federation.service:open_same_sockets": _open_cluster_port,
         "trio.lowlevel:wait_readable": network.Socket.wait_readable,
@@ -82,17 +82,17 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "cluster.transport.resolver:is_own_host": _is_own_host,
         "cluster.node.host:is_own_host": _is_own_host,
         # HTTP and the control socket
-        "esnode.api.web:App.__init__": http.init_app,
-        "esnode.api.web:App.add_route": http.add_route,
-        "esnode.api.web:Request.body": http.read_body,
-        "esnode.api.endpoints:Server": _HttpServer,
-        "esnode.api.endpoints:Endpoints.serve_control": _serve_control,
-        "esnode.daemon._listening:open_sockets": _open_http_port,
-        "esnode.daemon.node:serve_gate_reason": _do_nothing,
+        "esnode.agent.api.web:App.__init__": http.init_app,
+        "esnode.agent.api.web:App.add_route": http.add_route,
+        "esnode.agent.api.web:Request.body": http.read_body,
+        "esnode.agent.api.endpoints:Server": _HttpServer,
+        "esnode.agent.api.endpoints:Endpoints.serve_control": _serve_control,
+        "esnode.agent.listening:open_sockets": _open_http_port,
+        "esnode.agent.node:serve_gate_reason": _do_nothing,
         "esnode.client:_send": partial(_send, servers),
         # Less CPU time
         "esnode.telemetry.registry:_with_gpu_detail": lambda planned, *_: tuple(planned),
-        "esnode.power.governor:POLL_SECONDS": 0.5,
+        "esnode.power.node.governor:POLL_SECONDS": 0.5,
         "esnode.control.executor:POLL_SECONDS": 1.0,
         "cluster.node.host:HostSettings": partial(HostSettings, gossip=_GOSSIP),
         "esnode.control.cooling.policy:ThermalSettings": lambda: _THERMAL,
@@ -221,7 +221,7 @@ def _date_damage_in_virtual_time() -> None:
     def damaged_unix_seconds(store: object) -> float | None:
         return unix_seconds() if by_the_kernel(store) else None
 
-    target = "esnode.accounting.store:UsageStore.damaged_unix_seconds"
+    target = "esnode.insights.accounting.store:UsageStore.damaged_unix_seconds"
     by_the_kernel = patch(target, damaged_unix_seconds)
 
 

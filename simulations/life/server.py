@@ -16,15 +16,15 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.identity.credentials import load_node
 from cluster.node.host import ClusterHost
-from cluster.rack.model import NodeState
+from cluster.status.model import NodeState
+from esnode.agent.node import FIRST_TICK_SECONDS, Node
+from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.config import load
-from esnode.daemon.node import FIRST_TICK_SECONDS, Node
-from esnode.power._departure import Stop
-from esnode.readings.snapshot import Snapshot
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.model.readings.snapshot import Snapshot
+from esnode.power.node.departure import Stop
 from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.telemetry.worker import InlineWorkerPool
-from simulations.life._disk import Disk
+from simulations.life.disk import Disk
 from simulations.life.hardware import Hardware, HardwareAccess
 from simulations.life.loop import Loop
 from simulations.life.network import PORT, Network

@@ -4,23 +4,21 @@ import random
 from collections.abc import Iterable, Iterator
 from zlib import crc32
 
-from simulations.life import (  # noqa: F401  # they register
-    _cabling_operations,
-    _defect_operations,
-    _feed_operations,
-    _ignore_operations,
-    _incidents,
-    _job_operations,
-    _node_fault_operations,
-    _operator_operations,
-    _queue_operations,
-    _rack_meter_operations,
-    _second_feed_operations,
-    _site_age_operations,
-    _slow_fault_operations,
-    _wait_operations,
-    _wiring_operations,
-)
+from simulations.life import cabling_operations as _cabling_operations  # noqa: F401  # they register
+from simulations.life import defect_operations as _defect_operations  # noqa: F401  # they register
+from simulations.life import feed_operations as _feed_operations  # noqa: F401  # they register
+from simulations.life import ignore_operations as _ignore_operations  # noqa: F401  # they register
+from simulations.life import incidents as _incidents  # noqa: F401  # they register
+from simulations.life import job_operations as _job_operations  # noqa: F401  # they register
+from simulations.life import node_fault_operations as _node_fault_operations  # noqa: F401  # they register
+from simulations.life import operator_operations as _operator_operations  # noqa: F401  # they register
+from simulations.life import queue_operations as _queue_operations  # noqa: F401  # they register
+from simulations.life import rack_meter_operations as _rack_meter_operations  # noqa: F401  # they register
+from simulations.life import second_feed_operations as _second_feed_operations  # noqa: F401  # they register
+from simulations.life import site_age_operations as _site_age_operations  # noqa: F401  # they register
+from simulations.life import slow_fault_operations as _slow_fault_operations  # noqa: F401  # they register
+from simulations.life import wait_operations as _wait_operations  # noqa: F401  # they register
+from simulations.life import wiring_operations as _wiring_operations  # noqa: F401  # they register
 from simulations.life.operations import OPERATIONS
 
 Step = tuple[str, ...]

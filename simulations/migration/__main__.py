@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from functools import partial
 
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 from simulations.checkers import Violation
 from simulations.driver import (
     OK,

@@ -11,11 +11,11 @@ from collections.abc import Iterator, Mapping
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass, replace
-from cluster.rack.migration.messages import Reply, encode_message
-from esnode.readings._job_states import OWNED_PHASES, Phase
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job
-from esnode.workloads._model.spec import JobSpec
+from cluster.migration.messages import Reply, encode_message
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.spec import JobSpec
+from esnode.model.job_states import OWNED_PHASES, Phase
 from simulations.migration.node import MigrationNode
 from simulations.migration.types import AdmissionHooks, SentMessage
 from simulations.model_checker import Event

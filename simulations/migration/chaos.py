@@ -6,11 +6,11 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
-from cluster.rack.migration.messages import Reply
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.ids import JobId, make_job_id
-from esnode.workloads._model.records import Reclaimed, ReclaimedByPeer, Released
-from esnode.workloads._model.spec import JobSpec
+from cluster.migration.messages import Reply
+from esnode.jobs.model.ids import JobId, make_job_id
+from esnode.jobs.model.records import Reclaimed, ReclaimedByPeer, Released
+from esnode.jobs.model.spec import JobSpec
+from esnode.model.job_states import Phase
 from simulations.migration.checker import MigrationChecker
 from simulations.migration.node import MigrationNode
 from simulations.migration.types import AdmissionHooks, SentMessage

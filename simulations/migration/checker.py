@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass
-from esnode.readings._job_states import Phase
+from esnode.model.job_states import Phase
 from simulations.checkers import Violation
 from simulations.migration.node import MigrationNode
 from simulations.migration.types import Process

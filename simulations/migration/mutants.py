@@ -4,14 +4,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cluster.base.structs import replace
-from cluster.rack.migration.commands import Reclaim
-from cluster.rack.migration.destination import InboundResponse
-from cluster.rack.migration.effects import MigrationStep, OutboundRecordKind, WritePersisted
-from esnode._cluster_jobs.recovery.reclaim import PeerJobRecord
-from esnode.migration._transfer.ownership import end_record
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.records import HandedOver
+from cluster.migration.commands import Reclaim
+from cluster.migration.destination import InboundResponse
+from cluster.migration.effects import MigrationStep, OutboundRecordKind, WritePersisted
+from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
+from esnode.jobs.migration.ownership import end_record
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.records import HandedOver
+from esnode.model.job_states import Phase
 from simulations.migration.node import MigrationNode
 from simulations.migration.recovery_node import RecoveryNode
 from simulations.migration.types import SentMessage, SimulatedMigration

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field, replace
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
-from cluster.rack.migration.destination import (
+from cluster.migration.destination import (
     InboundResponse,
     JobOwnership,
     MigrationDestination,
     Progress,
 )
-from cluster.rack.migration.effects import (
+from cluster.migration.effects import (
     Effect,
     Input,
     JobStopped,
@@ -29,11 +29,11 @@ from cluster.rack.migration.effects import (
     TransferOwnership,
     WritePersisted,
 )
-from cluster.rack.migration.messages import Question, Reply, Superseded
-from cluster.rack.migration.ownership import sign_ownership_token
-from cluster.rack.migration.source import MigrationSource
-from esnode.migration._transfer.job_wire import encode_job
-from esnode.migration._transfer.ownership import (
+from cluster.migration.messages import Question, Reply, Superseded
+from cluster.migration.ownership import sign_ownership_token
+from cluster.migration.source import MigrationSource
+from esnode.jobs.migration.job_wire import encode_job
+from esnode.jobs.migration.ownership import (
     departure_of,
     end_record,
     handed_record,
@@ -41,11 +41,10 @@ from esnode.migration._transfer.ownership import (
     ownership_token_for,
     record_of,
 )
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Job
-from esnode.workloads._model.outcome import AttemptEnd, attempt_end_record
-from esnode.workloads._model.records import (
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import InvalidJobTransition, Job
+from esnode.jobs.model.outcome import AttemptEnd, attempt_end_record
+from esnode.jobs.model.records import (
     AnyRecord,
     HandedOver,
     ReclaimedByPeer,
@@ -53,9 +52,10 @@ from esnode.workloads._model.records import (
     StopPurpose,
     Submitted,
 )
-from esnode.workloads._model.spec import JobSpec
-from esnode.workloads._model.state import JobTable, encode_stored_spec
-from esnode.workloads.stopping import StopRequest, stop_record
+from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.stopping import StopRequest, stop_record
+from esnode.model.job_states import Phase
 from simulations.migration.types import (
     AdmissionHooks,
     Folder,

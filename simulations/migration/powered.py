@@ -7,8 +7,8 @@ power-capped hosts.
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, decide
-from esnode.readings._job_states import Phase
+from cluster.migration.policy import MigrationCandidate, NodeConditions, decide
+from esnode.model.job_states import Phase
 from simulations.checkers import Violation
 from simulations.migration.chaos import TICK_SECONDS, MigrationChaos, MigrationHost
 from simulations.migration.node import MigrationNode

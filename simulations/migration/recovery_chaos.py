@@ -8,10 +8,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import cast
 
-from cluster.rack.migration.source import SETTLE_SECONDS
-from esnode._cluster_jobs.recovery.backups import JobBackup
-from esnode.readings._job_states import OWNED_PHASES, Phase
-from esnode.workloads._model.ids import JobId
+from cluster.migration.source import SETTLE_SECONDS
+from esnode.jobs.cluster.recovery.backups import JobBackup
+from esnode.jobs.model.ids import JobId
+from esnode.model.job_states import OWNED_PHASES, Phase
 from simulations.checkers import Violation
 from simulations.migration.chaos import FaultRates, MigrationChaos, MigrationHost
 from simulations.migration.recovery_node import RecoveryNode, recovery_plan

@@ -8,8 +8,8 @@ import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import cast
 
-from esnode._cluster_jobs.recovery.reclaim import may_take
-from esnode.readings._job_states import Phase
+from esnode.jobs.cluster.recovery.reclaim import may_take
+from esnode.model.job_states import Phase
 from simulations.migration.bounded_model import JOB, MigrationModel, MigrationModelState, Plan
 from simulations.migration.recovery_node import RecoveryNode, recovery_plan
 from simulations.model_checker import Event

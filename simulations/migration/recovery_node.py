@@ -7,21 +7,21 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.rack.migration.commands import Reclaim
-from esnode._cluster_jobs.recovery.backup_store import sent_backup
-from esnode._cluster_jobs.recovery.backups import JobBackup, backup_of, merged, recovery_records
-from esnode._cluster_jobs.recovery.reclaim import (
+from cluster.migration.commands import Reclaim
+from esnode.jobs.cluster.recovery.backup_store import sent_backup
+from esnode.jobs.cluster.recovery.backups import JobBackup, backup_of, merged, recovery_records
+from esnode.jobs.cluster.recovery.reclaim import (
     PeerJobRecord,
     has_superseded,
     may_take,
     must_give_up,
 )
-from esnode._cluster_jobs.recovery.recovery import HeldBackup, JobRecovery, plan_recovery
-from esnode.migration._transfer.job_wire import encode_job
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition, Job
-from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Released
+from esnode.jobs.cluster.recovery.recovery import HeldBackup, JobRecovery, plan_recovery
+from esnode.jobs.migration.job_wire import encode_job
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import InvalidJobTransition, Job
+from esnode.jobs.model.records import AnyRecord, ReclaimedByPeer, Released
+from esnode.model.job_states import Phase
 from simulations.migration.node import MigrationNode
 
 

@@ -9,12 +9,12 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, decide, why_not_worth
-from esnode._cluster_jobs.evacuation.speeds import speed_there
-from esnode._cluster_jobs.queue.node_selection import rank
-from esnode.workloads.scheduler.curves import CURVES
-from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
-from esnode.workloads.scheduler.request import ResourceRequest
+from cluster.migration.policy import MigrationCandidate, NodeConditions, decide, why_not_worth
+from esnode.jobs.cluster.evacuation.speeds import speed_there
+from esnode.jobs.cluster.queue.node_selection import rank
+from esnode.jobs.placement.rules.curves import CURVES
+from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
+from esnode.jobs.placement.rules.request import ResourceRequest
 
 MODEL = "NVIDIA H100 80GB HBM3"
 LOWEST_WATTS = 200.0

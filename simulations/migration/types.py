@@ -4,13 +4,13 @@ from collections.abc import Callable
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.destination import InboundRecord
-from cluster.rack.migration.effects import Checkpoint
-from cluster.rack.migration.messages import Question, Reply
-from cluster.rack.migration.ownership import DIGEST_BYTES, SignedOwnershipToken
-from cluster.rack.migration.source import MigrationSource
-from esnode.workloads._model.job import Job
-from esnode.workloads._model.records import AnyRecord
+from cluster.migration.destination import InboundRecord
+from cluster.migration.effects import Checkpoint
+from cluster.migration.messages import Question, Reply
+from cluster.migration.ownership import DIGEST_BYTES, SignedOwnershipToken
+from cluster.migration.source import MigrationSource
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.records import AnyRecord
 
 
 def digest_of_work_done(steps: int) -> bytes:

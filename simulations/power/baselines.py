@@ -6,15 +6,15 @@ ledger but ignore it when setting caps.
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.fair_share import target
-from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import AccountUpdate, Message
-from cluster.rack.ledger.state import LedgerState
-from cluster.rack.power import RackPower
-from cluster.rack.power_domain import PowerDomain
-from cluster.rack.power_effects import Effect, SendMessage
-from cluster.rack.rows import AccountReport
-from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from cluster.power.domain import PowerDomain
+from cluster.power.effects import Effect, SendMessage
+from cluster.power.fair_share import target
+from cluster.power.ledger.ledger import Ledger
+from cluster.power.ledger.messages import AccountUpdate, Message
+from cluster.power.ledger.state import LedgerState
+from cluster.power.rack_power import RackPower
+from cluster.power.rows import AccountReport
+from cluster.power.units import SHARES_TOTAL, PowerDomainId, watts_of
 from simulations.power.machine import MAXIMUM_WATTS
 
 LEASE_SECONDS = 10.0

@@ -12,9 +12,9 @@ from dataclasses import field
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.account import AppendEntry, Effect, SendLedgerMessage
-from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.state import LedgerState, apply_entry
+from cluster.power.ledger.account import AppendEntry, Effect, SendLedgerMessage
+from cluster.power.ledger.ledger import Ledger
+from cluster.power.ledger.state import LedgerState, apply_entry
 from simulations.power.bounded_state import (
     MAXIMUM_WATTS,
     PowerModelNode,

@@ -9,9 +9,9 @@ from collections import deque
 from typing import TypeVar
 
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.account import AppendEntry
-from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import (
+from cluster.power.ledger.account import AppendEntry
+from cluster.power.ledger.ledger import Ledger
+from cluster.power.ledger.messages import (
     ClosingMessage,
     Grant,
     Message,
@@ -20,8 +20,8 @@ from cluster.rack.ledger.messages import (
     RollbackResponse,
     SwitchMessage,
 )
-from cluster.rack.ledger.state import LedgerSnapshot, LedgerState
-from cluster.rack.ledger.state_wire import encode_entry
+from cluster.power.ledger.state import LedgerSnapshot, LedgerState
+from cluster.power.ledger.state_wire import encode_entry
 from simulations.power.checker import Account
 
 MAXIMUM_WATTS = 1000

@@ -3,7 +3,7 @@
 from dataclasses import field
 
 from cluster.base.structs import dataclass
-from simulations.power._defects import KINDS, STALL
+from simulations.power.defects import KINDS, STALL
 from simulations.power.layout_changes import LayoutChanges
 from simulations.power.machine import BASE_WATTS
 from simulations.power.measure import stranded_ratio

@@ -8,8 +8,8 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.state import (
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.state import (
     BudgetTaken,
     Complied,
     Credited,
@@ -20,7 +20,7 @@ from cluster.rack.ledger.state import (
     Settled,
     Switched,
 )
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
 from simulations.power.machine import Machine
 from simulations.power.node import PowerNode
 from simulations.power.operator import DOMAIN_ID, SimulatedOperator

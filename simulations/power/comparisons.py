@@ -18,9 +18,9 @@ from collections.abc import Callable, Sequence
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.fair_share import target
-from cluster.rack.rows import PowerDemand
-from cluster.rack.units import SHARES_TOTAL, watts_of
+from cluster.power.fair_share import target
+from cluster.power.rows import PowerDemand
+from cluster.power.units import SHARES_TOTAL, watts_of
 from simulations.power.machine import MAXIMUM_WATTS, Machine
 from simulations.power.node import SETTLE_SECONDS
 from simulations.power.site import BUDGET_RATIO

@@ -7,9 +7,9 @@ import random
 from collections.abc import Callable
 
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.state import LedgerEntry, LedgerSnapshot, LedgerState, Started, replay
-from cluster.rack.ledger.state_wire import decode_entry, encode_entry
-from cluster.rack.units import PowerDomainId
+from cluster.power.ledger.state import LedgerEntry, LedgerSnapshot, LedgerState, Started, replay
+from cluster.power.ledger.state_wire import decode_entry, encode_entry
+from cluster.power.units import PowerDomainId
 from simulations.world import World
 
 WRITE_SECONDS = (0.0005, 0.008)

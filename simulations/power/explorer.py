@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import ChangePrepared, Slot
-from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
+from cluster.power.ledger.commands import ChangePrepared, Slot
+from cluster.power.ledger.ledger import Ledger
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL
 from simulations import model_checker
 from simulations.model_checker import ModelCheckResult
 from simulations.power.bounded_model import (

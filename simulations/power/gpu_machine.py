@@ -14,7 +14,7 @@ from cluster.base.structs import dataclass
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.limits.base import FoundDevices
 from esnode.drivers.simulated.sensors import GpuSensors
-from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 from simulations.power.machine import FAILURE_RATIO, SETTLE_SECONDS, Machine
 from simulations.power.operator import FLOOR_WATTS
 from simulations.world import World

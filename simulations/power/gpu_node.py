@@ -10,9 +10,9 @@ from collections.abc import Callable, Coroutine, Generator, Mapping
 from pathlib import Path
 from typing import TypeVar
 
-from cluster.rack.actuator import Actuator
-from cluster.rack.power import RackPower
-from cluster.rack.power_effects import SetCap
+from cluster.power.actuator import Actuator
+from cluster.power.effects import SetCap
+from cluster.power.rack_power import RackPower
 from esnode.drivers.base import DeviceFault
 from esnode.drivers.calls import DeviceCalls
 from esnode.drivers.limits.base import LimitDevices
@@ -21,12 +21,12 @@ from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter import Reply, Request, SetLimits
 from esnode.power.enforce.setter.journal import Journal, JournalFailed
 from esnode.power.enforce.setter.setter import PowerSetter
-from esnode.power.governor import POLL_SECONDS
+from esnode.power.node.governor import POLL_SECONDS
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.external_writers import ExternallyLowered, Finding
 from esnode.power.plan.originals import OriginalLimits, OriginalRecord
-from simulations.power._defects import Defects
+from simulations.power.defects import Defects
 from simulations.power.gpu_machine import (
     GPU_WATTS_MAX,
     GPU_WATTS_MIN,

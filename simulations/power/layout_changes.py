@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from cluster.rack.ledger.commands import ChangePrepared, Slot
+from cluster.power.ledger.commands import ChangePrepared, Slot
 from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS
 from simulations.power.site import Site
 

@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable
 
 from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors, SimulatedMeter
-from simulations.power._defects import Defects
+from simulations.power.defects import Defects
 from simulations.world import World
 
 MAXIMUM_WATTS = 4000

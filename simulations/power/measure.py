@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 
 from cluster.base.ids import NodeId
-from cluster.rack.fair_share import target
-from cluster.rack.rows import PowerDemand
-from cluster.rack.units import SHARES_TOTAL, watts_of
+from cluster.power.fair_share import target
+from cluster.power.rows import PowerDemand
+from cluster.power.units import SHARES_TOTAL, watts_of
 from simulations.power.node import PRIORITIES, PowerNode
 from simulations.power.site import Site
 

@@ -6,13 +6,13 @@ from math import inf
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.account import AppendEntry, Effect, SendLedgerMessage
-from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import Grant
-from cluster.rack.ledger.state import Credited, Debited, LedgerEntry, LedgerSnapshot, LedgerState
-from cluster.rack.power import RackPower
-from cluster.rack.power_effects import Effect as PowerEffect
-from cluster.rack.units import PowerDomainId
+from cluster.power.effects import Effect as PowerEffect
+from cluster.power.ledger.account import AppendEntry, Effect, SendLedgerMessage
+from cluster.power.ledger.ledger import Ledger
+from cluster.power.ledger.messages import Grant
+from cluster.power.ledger.state import Credited, Debited, LedgerEntry, LedgerSnapshot, LedgerState
+from cluster.power.rack_power import RackPower
+from cluster.power.units import PowerDomainId
 from simulations.power.baselines import FormulaPower, LeasePower
 from simulations.power.nested_site import NestedSite
 from simulations.power.runs import PEAK_RATIO, MakeSite

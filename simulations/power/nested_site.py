@@ -5,8 +5,8 @@ from typing import Any
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
-from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.units import Epoch, PowerDomainId
+from cluster.power.domain_ids import is_rack_domain
+from cluster.power.units import Epoch, PowerDomainId
 from simulations.power.chaos import CALM_SECONDS, SECONDS, PowerChaos
 from simulations.power.checker import Checker
 from simulations.power.machine import Machine

@@ -7,24 +7,9 @@ from typing import NamedTuple, Protocol
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass
-from cluster.rack._minute_account import PooledDraw
-from cluster.rack._recent_caps import ReportedCap
-from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
-from cluster.rack.domain_ids import rack_domain_id
-from cluster.rack.ledger.messages import Message
-from cluster.rack.ledger.rack_report import NodeLoad
-from cluster.rack.ledger.state import (
-    BudgetTaken,
-    Credited,
-    Debited,
-    Froze,
-    LedgerEntry,
-    LedgerState,
-    Switched,
-)
-from cluster.rack.limit_schedule import RackLimit
-from cluster.rack.power import RackPower
-from cluster.rack.power_effects import (
+from cluster.power.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
+from cluster.power.domain_ids import rack_domain_id
+from cluster.power.effects import (
     Effect,
     EmergencyChanged,
     EntryPersisted,
@@ -33,11 +18,26 @@ from cluster.rack.power_effects import (
     SendMessage,
     SetCap,
 )
-from cluster.rack.rows import AccountReport, PowerDemand
-from cluster.rack.units import PowerDomainId
+from cluster.power.ledger.messages import Message
+from cluster.power.ledger.rack_report import NodeLoad
+from cluster.power.ledger.state import (
+    BudgetTaken,
+    Credited,
+    Debited,
+    Froze,
+    LedgerEntry,
+    LedgerState,
+    Switched,
+)
+from cluster.power.limit_schedule import RackLimit
+from cluster.power.minute_account import PooledDraw
+from cluster.power.rack_power import RackPower
+from cluster.power.recent_caps import ReportedCap
+from cluster.power.rows import AccountReport, PowerDemand
+from cluster.power.units import PowerDomainId
+from esnode.model.readings.snapshot import NodePower
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
-from esnode.readings.snapshot import NodePower
 from simulations.power.disk import Disk, Write
 from simulations.power.machine import BASE_WATTS, Machine
 from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator, floor_offset_watts

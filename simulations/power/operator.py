@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from cluster.base.ids import ClusterId, NodeId, OperatorId, RackId
 from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
 from cluster.identity.operator_records import OpaqueCommand, OperatorRecord, SignedRecord, log_root
-from cluster.rack.ledger.commands import (
+from cluster.power.ledger.commands import (
     MILLION,
     BudgetSet,
     ChangeFinished,
@@ -18,9 +18,9 @@ from cluster.rack.ledger.commands import (
     Slot,
     encode_power_command,
 )
-from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
-from cluster.rack.limit_schedule import RackLimit
-from cluster.rack.units import SHARES_TOTAL, Epoch, PowerDomainId
+from cluster.power.ledger.domain_config import DomainConfig, read_domain_configs
+from cluster.power.limit_schedule import RackLimit
+from cluster.power.units import SHARES_TOTAL, Epoch, PowerDomainId
 
 CLUSTER = ClusterId(bytes(16))
 _OPERATOR = OperatorId(b"o" * 16)

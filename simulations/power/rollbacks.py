@@ -7,9 +7,9 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.messages import AccountUpdate
-from cluster.rack.rows import Credit, PowerDemand
-from cluster.rack.units import BudgetVersion
+from cluster.power.ledger.messages import AccountUpdate
+from cluster.power.rows import Credit, PowerDemand
+from cluster.power.units import BudgetVersion
 from simulations.power.node import PowerNode
 from simulations.power.operator import DOMAIN_ID
 from simulations.power.site import Site

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
-from cluster.rack.ledger.messages import Grant, decode_message, encode_message
-from cluster.rack.ledger.state import LedgerEntry
-from cluster.rack.power import RackPower
-from cluster.rack.units import Epoch, PowerDomainId
+from cluster.power.ledger.messages import Grant, decode_message, encode_message
+from cluster.power.ledger.state import LedgerEntry
+from cluster.power.rack_power import RackPower
+from cluster.power.units import Epoch, PowerDomainId
 from esnode.drivers.simulated.sensors import random_sensors
 from simulations.network import Link
 from simulations.power.checker import Checker

@@ -4,11 +4,11 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
-from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
-from cluster.rack.fair_share import split
-from cluster.rack.ledger.commands import GenesisCommand, JoinCommand, RetireCommand, Slot
-from cluster.rack.ledger.nesting import nested_slot_name
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, PowerDomainId
+from cluster.power.domain_ids import is_rack_domain, rack_domain_id
+from cluster.power.fair_share import split
+from cluster.power.ledger.commands import GenesisCommand, JoinCommand, RetireCommand, Slot
+from cluster.power.ledger.nesting import nested_slot_name
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, PowerDomainId
 from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator
 
 

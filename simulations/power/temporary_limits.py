@@ -2,7 +2,7 @@
 
 from cluster.gossip.settings import GossipSettings
 from cluster.identity.limit_records import Period
-from cluster.rack.limit_schedule import RackLimit
+from cluster.power.limit_schedule import RackLimit
 from simulations.fleet import Fleet
 from simulations.harness import rack_size
 from simulations.power.node import PowerNode

@@ -10,25 +10,31 @@ import random
 from collections.abc import Callable, Iterable, Sequence
 
 from cluster.base.structs import replace
-from cluster.rack.actuator import SETTLE_SECONDS, Actuator
-from cluster.rack.model import NodeState
-from cluster.rack.power import RackPower
+from cluster.power.actuator import SETTLE_SECONDS, Actuator
+from cluster.power.rack_power import RackPower
+from cluster.status.model import NodeState
+from esnode.base.inputs.reserve import AUTO, Reserve
+from esnode.control.policy.serving_plan import _short_hold_gpus, plan_reserves
 from esnode.drivers.limits.base import FoundDevices
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, SimulatedMeter
 from esnode.federation.node_state import digest
-from esnode.inputs.reserve import AUTO, Reserve
-from esnode.policy.serving_plan import _short_hold_gpus, plan_reserves
+from esnode.jobs.inventory.workloads import list_workloads
+from esnode.model.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from esnode.power.enforce.cap_link import CapLink
-from esnode.power.lifecycle._meter_history import MeterHistory, adopt, history_of, replayed, resume
-from esnode.power.measure._rack_sample import RackSample
+from esnode.power.measure.rack_sample import RackSample
 from esnode.power.measure.uncapped_bound import EFFICIENCY
+from esnode.power.node.lifecycle.meter_history import (
+    MeterHistory,
+    adopt,
+    history_of,
+    replayed,
+    resume,
+)
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
-from esnode.workloads._inventory.workloads import list_workloads
 from simulations.power.gpu_node import CappingNode, VirtualWriter, virtual_sleep
 from simulations.world import World
 

@@ -9,24 +9,24 @@ from functools import partial
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.identity.limit_records import DAY_SECONDS, Period
-from cluster.rack.ledger.messages import decode_message, encode_message
-from cluster.rack.power import RackPower
+from cluster.power.ledger.messages import decode_message, encode_message
+from cluster.power.rack_power import RackPower
 from esnode.drivers.simulated.demand_traces import DemandTrace
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.governor import DECIDE_SECONDS
-from esnode.power.measure._reserve import default_reserve_watts
+from esnode.model.readings.limits import LimitRange
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.measure.reserve import default_reserve_watts
 from esnode.power.measure.supply import round_up
 from esnode.power.measure.uncapped_bound import EFFICIENCY
-from esnode.readings.limits import LimitRange
-from simulations.power._trace_processes import LOADING_SECONDS, TraceProcesses
+from esnode.power.node.governor import DECIDE_SECONDS
 from simulations.power.machine import Machine
 from simulations.power.node import Datagram, RowGossip
 from simulations.power.operator import FLOOR_WATTS, SimulatedOperator, rack_limit
 from simulations.power.site import LATENCY_SECONDS
 from simulations.power.site_operator import Domain, SiteOperator
 from simulations.power.trace_node import TraceGpus, TraceNode
+from simulations.power.trace_processes import LOADING_SECONDS, TraceProcesses
 from simulations.world import World
 
 _START_SECONDS = 8.0

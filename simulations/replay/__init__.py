@@ -5,17 +5,10 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from esnode.inputs.errors import BadDocument
+from esnode.base.inputs.errors import BadDocument
 from simulations.driver import OK, USAGE, Parser, emit
-from simulations.replay import (
-    _training,
-    demand,
-    node_faults,
-    power_curves,
-    serving,
-    site,
-    telemetry,
-)
+from simulations.replay import demand, node_faults, power_curves, serving, site, telemetry
+from simulations.replay import training as _training
 
 REPLAYS = {
     "demand": demand,

@@ -6,8 +6,11 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster.rack.ledger.commands import MILLION, SLOTS_MAX
-from cluster.rack.units import WATTS_MAX
+from cluster.power.ledger.commands import MILLION, SLOTS_MAX
+from cluster.power.units import WATTS_MAX
+from esnode.base.inputs.errors import BadDocument, BadValue, shortened
+from esnode.base.inputs.quantities import parse_watts
+from esnode.base.inputs.reserve import AUTO, OFF
 from esnode.drivers.simulated.demand_traces import (
     DemandTrace,
     read_demand_trace,
@@ -15,15 +18,12 @@ from esnode.drivers.simulated.demand_traces import (
 )
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors, parse_sensors
-from esnode.inputs.errors import BadDocument, BadValue, shortened
-from esnode.inputs.quantities import parse_watts
-from esnode.inputs.reserve import AUTO, OFF
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
 from simulations.driver import Progress
-from simulations.power._trace_pdu import METERS, set_meters
+from simulations.power.trace_pdu import METERS, set_meters
 from simulations.power.trace_rack import TraceRack, node_watts
 from simulations.replay import demand_score as score
-from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
+from simulations.replay.generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
 
 _SHAPE = f"a rack has at most {SLOTS_MAX} nodes, all with the same number of GPUs"
 

@@ -7,14 +7,14 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, repeat
 
-from cluster.rack.ledger.commands import MILLION
+from cluster.power.ledger.commands import MILLION
 from esnode.drivers.simulated.demand_traces import DemandTrace
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.model.interpolation import interpolate
+from esnode.model.speed_curves import DEFAULT, H100_TRAINING, Points
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.measure.uncapped_bound import EFFICIENCY
-from esnode.readings._speed_curves import DEFAULT, H100_TRAINING, Points
-from esnode.readings.interpolation import interpolate
 from simulations.power.trace_node import inlet_watts, lagging_inlet_watts
 from simulations.power.trace_rack import node_watts
 

@@ -11,10 +11,10 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from esnode.aiops.risk import DAY_SECONDS, GpuRecord, score
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.table import read_table
-from esnode.workloads.scheduler.machine import RISKY_SCORE
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.table import read_table
+from esnode.insights.aiops.risk import DAY_SECONDS, GpuRecord, score
+from esnode.jobs.placement.rules.machine import RISKY_SCORE
 
 WARM_UP_DAYS = 28
 HORIZON_DAYS = 7

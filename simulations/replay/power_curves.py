@@ -9,12 +9,12 @@ from collections.abc import Callable, Collection
 from statistics import fmean
 from typing import NamedTuple
 
+from esnode.base.inputs.errors import BadValue
+from esnode.control.policy.parser import parse_slowdown
+from esnode.control.policy.search import Measurement, PowerSearch
 from esnode.drivers.simulated.sweeps import Sweep, points_of, read_sweeps
-from esnode.inputs.errors import BadValue
-from esnode.policy.parser import parse_slowdown
-from esnode.policy.search import Measurement, PowerSearch
-from esnode.workloads.scheduler._job_curve import job_curve
-from esnode.workloads.scheduler.curves import PowerCurve, default_curve
+from esnode.jobs.placement.rules.curves import PowerCurve, default_curve
+from esnode.jobs.placement.rules.job_curve import job_curve
 
 ATTEMPTS_MAX = 20
 

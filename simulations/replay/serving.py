@@ -5,14 +5,14 @@ import math
 from collections.abc import Callable
 from pathlib import Path
 
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.reserve import AUTO, OFF
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.reserve import AUTO, OFF
 from simulations.driver import Progress
 from simulations.replay import demand
 from simulations.replay import demand_score as score
-from simulations.replay._clock_curves import CLOCKS, DEFAULT_CLOCKS
+from simulations.replay.clock_curves import CLOCKS, DEFAULT_CLOCKS
 from simulations.replay.serving_plant import GPUS, NODES, STEPS, Plant, summarize
 from simulations.replay.serving_rack import LAYOUT, ServingRack
 from simulations.replay.serving_scenarios import (

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import pairwise
 
-from esnode.readings._speed_curves import LLM_INFERENCE, LLM_TRAINING
-from simulations.replay._clock_curves import CLOCKS, DEFAULT_CLOCKS
+from esnode.model.speed_curves import LLM_INFERENCE, LLM_TRAINING
+from simulations.replay.clock_curves import CLOCKS, DEFAULT_CLOCKS
 
 NODES = 4
 GPUS = 8

@@ -10,8 +10,8 @@ from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import DemandTrace, TraceColumn
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
-from esnode.readings.app import AppReading, TokenCount
-from esnode.readings.snapshot import AppState, GpuState, Snapshot
+from esnode.model.readings.app import AppReading, TokenCount
+from esnode.model.readings.snapshot import AppState, GpuState, Snapshot
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import serving_plant as model

@@ -9,9 +9,9 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta, Struct
 
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.table import read_table
 from esnode.drivers.simulated.demand_traces import read_demand_trace
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.table import read_table
 from simulations.replay.serving_plant import (
     NODES,
     STEP_SECONDS,

@@ -5,11 +5,11 @@ import math
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.ledger.commands import slots_max
+from cluster.power.domain_ids import is_rack_domain
+from cluster.power.ledger.commands import slots_max
+from esnode.base.inputs.errors import BadDocument, shortened
 from esnode.drivers.simulated.demand_traces import DemandTrace, read_demand_trace
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
-from esnode.inputs.errors import BadDocument, shortened
 from simulations.driver import Progress
 from simulations.power.site_operator import Domain
 from simulations.power.trace_rack import TraceSite

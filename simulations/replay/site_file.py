@@ -4,11 +4,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.units import PowerDomainId
-from esnode.inputs.errors import BadDocument, shortened
-from esnode.inputs.files import read_file
-from esnode.power.admin.errors import PowerCommandError
+from cluster.power.domain_ids import is_rack_domain
+from cluster.power.units import PowerDomainId
+from esnode.base.inputs.errors import BadDocument, shortened
+from esnode.base.inputs.files import read_file
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.site.changes import budget_of
 from esnode.power.site.file import parse_site
 from simulations.power.site_operator import Domain, rack_domain, rack_name

@@ -8,9 +8,9 @@ from typing import Annotated
 
 import msgspec
 
-from esnode.aiops.analyzer import HISTORY_SECONDS, Analyzer
-from esnode.aiops.model import GpuSample, Incident, Observation
-from esnode.inputs.table import read_table
+from esnode.base.inputs.table import read_table
+from esnode.insights.aiops.analyzer import HISTORY_SECONDS, Analyzer
+from esnode.insights.aiops.model import GpuSample, Incident, Observation
 from simulations.driver import Progress
 
 _Measure = Annotated[float, msgspec.Meta(ge=0, le=1e11)]

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import Address, Application, Statement, StatementKind, Version
 from simulations import faults

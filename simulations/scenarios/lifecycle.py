@@ -1,6 +1,6 @@
 """Join, crash, power loss, restart and idle scenarios."""
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from simulations import faults
 from simulations.harness import ScenarioContext
 from simulations.node import Node

@@ -1,6 +1,6 @@
 """Scenarios with paused, flapping or slow hosts on a healthy network."""
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from simulations import faults
 from simulations.harness import ScenarioContext
 from simulations.node import Node

@@ -1,6 +1,6 @@
 """Packet loss and partition scenarios with healthy hosts."""
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from simulations import faults
 from simulations.harness import ScenarioContext
 from simulations.network import CUT, Link

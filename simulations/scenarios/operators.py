@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.base.structs import dataclass
 from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import Version

@@ -14,8 +14,8 @@ import pytest
 
 from esnode.cli import cli
 from esnode.config import KEYS
-from esnode.metrics import served_metrics
 from esnode.telemetry.degradation import KINDS
+from esnode.telemetry.metrics import served_metrics
 from tests.architecture.source_files import PACKAGES, ROOT, files
 
 
@@ -104,7 +104,7 @@ def registered_routes(path: Path) -> set[str]:
 
 def test_http_reference_lists_exactly_the_registered_routes(generator: ModuleType) -> None:
     documented = {route for part in generator.read_api()["routes"].values() for route in part}
-    registered = set().union(*map(registered_routes, files("esnode/api", "esnode/daemon")))
+    registered = set().union(*map(registered_routes, files("esnode/agent/api", "esnode/agent")))
 
     assert documented == registered | {"GET /metrics"}, (
         "edit docs/_tools/api.toml"

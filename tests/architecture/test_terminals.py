@@ -8,7 +8,7 @@ from tests.architecture.source_files import files, name_of, tree_of
 PRINTS = "esnode/cli/shared/text.py"
 OTHERWISE = {
     "esnode/cli/__init__.py": "the standard output has just failed",
-    "esnode/cli/job/logs.py": "the output of somebody's own job, with its colours",
+    "esnode/cli/jobs/logs.py": "the output of somebody's own job, with its colours",
 }
 """Files that may write to the terminal directly, each with the reason."""
 WAYS = ("click.echo", "click.secho", "print", "sys.stdout.write", "sys.stderr.write")

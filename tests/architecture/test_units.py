@@ -8,7 +8,7 @@ from types import ModuleType
 
 import pytest
 
-from esnode.readings import (
+from esnode.model.readings import (
     app,
     gpu,
     gpu_detail,

@@ -1,6 +1,6 @@
 """The source branches on error codes, and never on the wording of its own messages.
 
-The one exception is `esnode.readings.uncoded_text`.
+The one exception is `esnode.model.uncoded_text`.
 """
 
 import ast
@@ -10,18 +10,19 @@ import pytest
 
 from tests.architecture.source_files import files, name_of, tree_of
 
-DECODER = "esnode/readings/uncoded_text.py"
+DECODER = "esnode/model/uncoded_text.py"
 FOREIGN_TEXT = (
     "esnode/cli/bundle/", "esnode/cli/checks.py", "esnode/cli/xid.py", "esnode/connection/ssh.py",
-    "esnode/drivers/ipmi", "esnode/inputs/", "esnode/overview/logs.py", "esnode/policy/parser.py",
-    "esnode/runtime/signals.py", "esnode/schedulers/slurm/", "esnode/telemetry/collectors/",
-    "esnode/telemetry/events/", "esnode/workloads/_process/cgroups.py", "esnode/recordings/",
-    "esnode/readings/_gpu_models.py", "esnode/_instrument/esnode_hook/restore_failure.py",
+    "esnode/drivers/ipmi", "esnode/base/inputs/", "esnode/views/overview/logs.py",
+    "esnode/control/policy/parser.py",
+    "esnode/base/signals.py", "esnode/control/schedulers/slurm/", "esnode/telemetry/collectors/",
+    "esnode/telemetry/events/", "esnode/jobs/process/cgroups.py", "esnode/power/recordings/",
+    "esnode/model/gpu_models.py", "esnode/jobs/hook/esnode_hook/restore_failure.py",
 )  # fmt: skip
 """Files that parse the output of the kernel, of libraries and of other programs."""
 FORMATS = {
-    ("esnode/workloads/_model/log_epochs.py", "--- esnode: end of epoch"),  # a stored format
-    ("esnode/_instrument/esnode_hook/guards.py", "n (!="),  # Python's `is not None`
+    ("esnode/jobs/model/log_epochs.py", "--- esnode: end of epoch"),  # a stored format
+    ("esnode/jobs/hook/esnode_hook/guards.py", "n (!="),  # Python's `is not None`
 }
 _TESTS = ("startswith", "endswith", "find", "index", "match", "search", "fullmatch", "compile")
 _PHRASE = re.compile(r"[a-z]{2},? [a-z]{2}")
@@ -80,4 +81,4 @@ def test_only_the_decoder_matches_our_own_wording():
         if not any(name == file and phrase.startswith(start) for file, start in FORMATS)
     ]
 
-    assert not found, "add a code to esnode/readings/codes.py, and branch on that"
+    assert not found, "add a code to esnode/model/codes.py, and branch on that"

@@ -21,15 +21,19 @@ from tests.benchmarks.large_site.site import Site
 from tests.benchmarks.measuring import cpu_seconds, memory_mib
 from tests.compat.release import install
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     REPOSITORY,
     ask,
     clean_environment,
     esnode_command,
     running_agent,
 )
-from tests.support.harness.nvml_racks import SteadyRack
-from tests.support.harness.peer_processes import find_program, node_exporter, nvitop_exporter
+from tests.support.harness.power.nvml_racks import SteadyRack
+from tests.support.harness.third_party.peer_processes import (
+    find_program,
+    node_exporter,
+    nvitop_exporter,
+)
 
 SCRAPE_SECONDS = 5
 WARM_UP_SECONDS = 70

@@ -13,11 +13,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from cluster.base.ids import NodeId, NodeName, RackId
-from cluster.rack.conditions import Condition
+from cluster.status.conditions import Condition
 from esnode.cli.cluster.alerts import _render
-from esnode.display.cluster_text import plain
-from esnode.federation.status import ReportedNodeState
-from esnode.sdk._alerts import list_alerts
+from esnode.federation.status.document import ReportedNodeState
+from esnode.sdk.alerts import list_alerts
+from esnode.views.text.cluster_text import plain
 from tests.benchmarks.rack_cpu import compare
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 

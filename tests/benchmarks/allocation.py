@@ -17,14 +17,14 @@ from statistics import fmean
 
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
-from esnode.readings._speed_curves import MEASURED
+from esnode.model.speed_curves import MEASURED
 from simulations.driver import run_all
-from simulations.power._trace_pdu import METERS as SOURCES
 from simulations.power.runs import PEAK_RATIO
+from simulations.power.trace_pdu import METERS as SOURCES
 from simulations.power.trace_rack import node_watts
 from simulations.replay import demand, demand_score
-from tests.support.harness.nvml_racks import NvmlRack
-from tests.support.harness.trace_racks import TraceRack
+from tests.support.harness.power.nvml_racks import NvmlRack
+from tests.support.harness.power.trace_racks import TraceRack
 
 NODE_WATTS = 8914
 BUDGET_RATIOS = (0.6, 0.7, 0.8, 0.9)

@@ -15,16 +15,16 @@ from statistics import linear_regression
 
 from esnode.drivers.simulated.demand_traces import write_demand_trace
 from esnode.drivers.simulated.physics import chassis_power_watts, operate
-from esnode.power.capacity.model import MeterLine
+from esnode.power.forecast.model import MeterLine
 from tests.benchmarks.fixed_limits import reserved_fixed_limit
 from tests.benchmarks.more_nodes import make_trace, name_of
 from tests.benchmarks.scoring import scores
 from tests.benchmarks.single_failures_real import breaker_ratios, draws_of, machines_between
 from tests.simulation.cords_life import CONTINUOUS_RATIO
 from tests.simulation.single_failure_life import VOLTS, physical_site, site_lines
-from tests.support.harness.nvml_racks import NvmlRack
-from tests.support.harness.power_racks import boottime_seconds
-from tests.support.harness.trace_racks import TraceRack
+from tests.support.harness.power.nvml_racks import NvmlRack
+from tests.support.harness.power.power_racks import boottime_seconds
+from tests.support.harness.power.trace_racks import TraceRack
 
 AMPERES = 90
 BUDGET_WATTS = int(CONTINUOUS_RATIO * sqrt(3) * VOLTS * AMPERES)

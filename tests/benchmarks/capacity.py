@@ -13,18 +13,18 @@ from pathlib import Path
 from statistics import fmean
 
 from cluster.base.structs import replace
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
 from esnode.config import Config
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.parts import H100
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.capacity.demand import GpuSample, fit_meter
-from esnode.power.capacity.model import GpuDemand, NodeDemand
-from esnode.power.capacity.rack import predict_rack
-from esnode.power.report._held_demand import demand_steps
-from simulations.power._trace_processes import TraceProcesses
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.forecast.demand import GpuSample, fit_meter
+from esnode.power.forecast.model import GpuDemand, NodeDemand
+from esnode.power.forecast.rack import predict_rack
+from esnode.power.report.held_demand import demand_steps
 from simulations.power.trace_node import inlet_watts
+from simulations.power.trace_processes import TraceProcesses
 from simulations.power.trace_rack import node_watts
 from simulations.replay.demand import evaluate
 

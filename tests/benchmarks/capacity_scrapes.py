@@ -19,23 +19,23 @@ from statistics import fmean
 import psutil
 
 from cluster.base.structs import replace
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
+from esnode.base.clock import unix_seconds
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.capacity.comparison import Comparison
-from esnode.recordings.metrics import Quantity
-from esnode.recordings.rack import RackOptions, RecordedRack
-from esnode.recordings.series import SeriesSet
-from esnode.runtime.clock import unix_seconds
-from simulations.power._trace_pdu import METERS
-from simulations.power._trace_processes import TraceProcesses
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.forecast.comparison import Comparison
+from esnode.power.recordings.metrics import Quantity
+from esnode.power.recordings.rack import RackOptions, RecordedRack
+from esnode.power.recordings.series import SeriesSet
+from simulations.power.trace_pdu import METERS
+from simulations.power.trace_processes import TraceProcesses
 from simulations.power.trace_rack import node_watts
 from simulations.replay.demand import evaluate
-from tests.support.harness.agents import esnode_command
-from tests.support.harness.prometheus_server import backfill, prometheus_in
+from tests.support.harness.agent.agents import esnode_command
+from tests.support.harness.third_party.prometheus_server import backfill, prometheus_in
 
 SCRAPE_SECONDS = 15
 

@@ -15,8 +15,8 @@ from textual.events import Key
 
 from tests.benchmarks.measuring import cpu_seconds, machine_line, median
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import esnode_command, running_agent
-from tests.support.harness.consoles import CannedBackend, cluster_of, in_terminal, piloted
+from tests.support.harness.agent.agents import esnode_command, running_agent
+from tests.support.harness.views.consoles import CannedBackend, cluster_of, in_terminal, piloted
 
 IDLE_SECONDS = 30
 KEYS = {

@@ -17,8 +17,8 @@ from esnode.drivers.simulated.demand_traces import read_demand_trace, write_dema
 from simulations.replay import demand, demand_score
 from tests.benchmarks.measuring import cpu_seconds
 from tests.compat.release import install
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.nvml_racks import NvmlRack, SteadyRack
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.power.nvml_racks import NvmlRack, SteadyRack
 
 NODE_BUDGET_WATTS = 6240
 WARM_UP_SECONDS = 30

@@ -14,8 +14,8 @@ import pytest
 
 from tests.benchmarks.measuring import Row, count_samples, cpu_seconds, memory_mib
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import ask, running_agent, wait_until
-from tests.support.harness.peer_processes import node_exporter, nvitop_exporter
+from tests.support.harness.agent.agents import ask, running_agent, wait_until
+from tests.support.harness.third_party.peer_processes import node_exporter, nvitop_exporter
 
 GPUS = 8
 SETTLE_SECONDS = 5.0

@@ -7,12 +7,12 @@ is set by a meter, and so needs no reserve for fans and CPUs.
 
 from bisect import bisect_left
 
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
 from esnode.drivers.simulated.parts import H100
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, _fixed_limits
-from esnode.power.capacity.rack import _shared_and_metered_watts, without_reserves
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.forecast.model import DemandStep, GpuDemand, MeterLine, NodeDemand, _fixed_limits
+from esnode.power.forecast.rack import _shared_and_metered_watts, without_reserves
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import node_watts

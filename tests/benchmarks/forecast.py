@@ -13,8 +13,8 @@ from statistics import fmean
 
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import parse_sensors
-from esnode.power.capacity._domain_part import Setting
-from esnode.power.capacity._forecast import forecast
+from esnode.power.forecast.domain_part import Setting
+from esnode.power.forecast.forecast import forecast
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_rack import TraceRack
 from tests.benchmarks.capacity import recorded_demand

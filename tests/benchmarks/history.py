@@ -8,10 +8,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from esnode.drivers.simulated import SimulatedGpus
-from esnode.history.recorder import parse_exposition
-from esnode.history.store import HEAD_TICKS_MAX, HistoryStore
+from esnode.insights.history.recorder import parse_exposition
+from esnode.insights.history.store import HEAD_TICKS_MAX, HistoryStore
 from tests.benchmarks.measuring import cpu_seconds, memory_mib
-from tests.support.harness.agents import running_agent
+from tests.support.harness.agent.agents import running_agent
 
 SERIES = 1500
 TICKS_PER_DAY = 17_280

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.benchmarks.measuring import Row, Scraper, cpu_seconds, memory_mib
-from tests.support.harness.agents import running_agent, wait_until
-from tests.support.harness.peer_processes import node_exporter
+from tests.support.harness.agent.agents import running_agent, wait_until
+from tests.support.harness.third_party.peer_processes import node_exporter
 
 SCRAPE_SECONDS = 5.0
 SETTLE_SECONDS = 3.0

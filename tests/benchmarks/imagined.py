@@ -8,8 +8,7 @@ from typing import Any
 
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.driver import SimulatedGpus
-from esnode.metrics import AgentStats, MetricsView
-from esnode.readings.sample import Reading, Sample, SourceStatus
+from esnode.model.readings.sample import Reading, Sample, SourceStatus
 from esnode.telemetry.collectors.cpu import CpuCollector
 from esnode.telemetry.collectors.disk import DiskCollector
 from esnode.telemetry.collectors.filesystem import FilesystemCollector
@@ -18,6 +17,7 @@ from esnode.telemetry.collectors.memory import MemoryCollector
 from esnode.telemetry.collectors.network import NetworkCollector
 from esnode.telemetry.collectors.numa import NumaCollector
 from esnode.telemetry.collectors.root import HostRoot
+from esnode.telemetry.metrics import AgentStats, MetricsView
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 
 STALE_SECONDS = 17.0

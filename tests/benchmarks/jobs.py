@@ -13,8 +13,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.support.harness.agents import running_agent, wait_until
-from tests.support.harness.job_agents import (
+from tests.support.harness.agent.agents import running_agent, wait_until
+from tests.support.harness.jobs.job_agents import (
     end_all,
     jobs,
     main_pid,

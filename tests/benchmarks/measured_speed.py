@@ -15,15 +15,15 @@ from pathlib import Path
 from statistics import fmean
 
 from esnode.drivers.simulated.sweeps import points_of
-from esnode.readings.interpolation import interpolate
+from esnode.model.interpolation import interpolate
 from tests.benchmarks.power_optimizer import training_sweeps
 from tests.support.builders.gpu_data_sheets import LISTED, UNLISTED, right_pairs
 from tests.support.builders.profiles import policy
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_agents import end_all
-from tests.support.harness.paced_training import PACED_LOOP, SWEEP_HEADER, published_speeds
-from tests.support.harness.policy_agents import apply, esnode, policy_agent, wait_for_limits
-from tests.support.harness.training_programs import training_environment
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.control.policy_agents import apply, esnode, policy_agent, wait_for_limits
+from tests.support.harness.jobs.job_agents import end_all
+from tests.support.harness.training.paced_training import PACED_LOOP, SWEEP_HEADER, published_speeds
+from tests.support.harness.training.training_programs import training_environment
 
 GPUS = 8
 HIGHEST_WATTS = 700

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import trio
 
 from cluster.base.structs import replace
-from esnode.api._minute_history import MinuteHistoryApi, _Options
+from esnode.agent.api.minute_history import MinuteHistoryApi, _Options
 from esnode.config import Config
-from esnode.history._minutes.recorder import DomainReading, MinuteRecorder
-from esnode.readings._domain_draw import Load, add_loads
+from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
+from esnode.model.domain_draw import Load, add_loads
 from tests.support.builders.snapshots import rich_snapshot
 
 DAYS = 9

@@ -20,16 +20,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.base.structs import replace
-from cluster.rack.units import PowerDomainId
+from cluster.power.units import PowerDomainId
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.readings._speed_curves import DEFAULT
+from esnode.model.speed_curves import DEFAULT
 from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.site_operator import Domain, rack_domain, rack_name
 from simulations.power.trace_node import inlet_watts
 from simulations.replay import demand, demand_score, site
-from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
+from simulations.replay.generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
 from simulations.replay.site_file import SiteLayout
 from tests.benchmarks import bursts, short_jobs
 from tests.benchmarks.fixed_limits import best_fixed_limit, fixed_limit_budget

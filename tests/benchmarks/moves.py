@@ -13,8 +13,8 @@ from pathlib import Path
 from statistics import median
 
 from tests.benchmarks.measuring import machine_line
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.power_racks import NAMES
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import NAMES
 
 ONE, TWO = NAMES[:2]
 

@@ -17,9 +17,9 @@ from cluster.base.structs import replace
 from cluster.identity.credentials import load_operator
 from cluster.identity.operator_records import OpaqueCommand, SignedRecord, sign_record
 from cluster.node.state_store import ClusterStateStore
-from cluster.rack.ledger.commands import BudgetSet, encode_power_command
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack, boottime_seconds
+from cluster.power.ledger.commands import BudgetSet, encode_power_command
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack, boottime_seconds
 
 ROUNDS, WINDOW_SECONDS = 5, 4
 

@@ -18,7 +18,7 @@ from simulations.replay import demand_score
 from tests.benchmarks.measuring import cpu_seconds
 from tests.compat.release import LAST_RELEASE, install
 from tests.support.builders.server_metrics import VLLM_RECORDED
-from tests.support.harness.nvml_racks import NvmlRack
+from tests.support.harness.power.nvml_racks import NvmlRack
 
 NODES = ("training-1", "training-2", "pausing", "server")
 BUDGET_WATTS = 25_000

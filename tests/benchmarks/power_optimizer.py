@@ -12,8 +12,8 @@ from itertools import cycle
 from pathlib import Path
 from statistics import fmean
 
+from esnode.control.policy.search import Measurement
 from esnode.drivers.simulated.sweeps import Step, read_sweeps
-from esnode.policy.search import Measurement
 from simulations.replay.power_curves import evaluate, tune
 
 WINDOW_SECONDS = 30

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from tests.benchmarks.measuring import cpu_seconds
 from tests.compat.release import install
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.power.power_racks import PowerRack
 
 EIGHT_GPUS = ("--hardware", "simulated:h100x8", "--power-rest-watts", "2400")
 WARM_UP_SECONDS = 30

@@ -15,8 +15,8 @@ from statistics import fmean
 from tests.benchmarks.agent_cost import SCRAPE_SECONDS, WARM_UP_SECONDS, start_agent
 from tests.compat.release import install
 from tests.support.fakes.nvml_library.library import uuid_of
-from tests.support.harness.agents import REPOSITORY, ask, run_esnode
-from tests.support.harness.nvml_racks import SteadyRack
+from tests.support.harness.agent.agents import REPOSITORY, ask, run_esnode
+from tests.support.harness.power.nvml_racks import SteadyRack
 
 TRIALS = 8
 XID_EVENT = 0x8

@@ -11,7 +11,7 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
-from esnode.metrics import Metric, MetricsView, Renderer, served_metrics
+from esnode.telemetry.metrics import Metric, MetricsView, Renderer, served_metrics
 from tests.benchmarks.imagined import VirtualTimeNode
 from tests.benchmarks.measuring import Row, count_samples, median, memory_mib, seconds_per_call
 

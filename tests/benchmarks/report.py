@@ -11,14 +11,14 @@ from statistics import fmean, median
 
 import trio
 
-from esnode.accounting.collector import collect_report
-from esnode.accounting.store import FILE_NAME
-from esnode.accounting.usage import UsageQuery
-from esnode.api.report import _encode
-from esnode.display._usage import usage_table
+from esnode.agent.api.report import _encode
+from esnode.insights.accounting.collector import collect_report
+from esnode.insights.accounting.store import FILE_NAME
+from esnode.insights.accounting.usage import UsageQuery
+from esnode.views.text.usage import usage_table
 from tests.benchmarks.measuring import cpu_seconds, machine_line
-from tests.support.harness.agents import running_agent
-from tests.support.harness.usage import UsagePeers, stored_node
+from tests.support.harness.agent.agents import running_agent
+from tests.support.harness.control.usage import UsagePeers, stored_node
 
 SCALING_MAX, IDLE_MAX = 12, 1.05
 PAIRS = 3

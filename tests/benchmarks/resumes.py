@@ -11,9 +11,9 @@ import tempfile
 from pathlib import Path
 
 from tests.support.builders.stateful_scripts import generate
-from tests.support.harness.hooked_jobs import ForkServer
-from tests.support.harness.three_way import Trial, broken_promises, released_server
-from tests.support.harness.training_programs import training_environment
+from tests.support.harness.training.hooked_jobs import ForkServer
+from tests.support.harness.training.three_way import Trial, broken_promises, released_server
+from tests.support.harness.training.training_programs import training_environment
 
 
 def main() -> int:

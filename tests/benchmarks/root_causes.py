@@ -4,9 +4,9 @@ of a simulated fault first.
 
 from itertools import pairwise
 
-from esnode.aiops.model import Cause
-from esnode.readings.thermal_severity import SLOWDOWN_BITS
-from tests.support.harness.slowdowns import FAULTS, run_scenario
+from esnode.insights.aiops.model import Cause
+from esnode.model.readings.thermal_severity import SLOWDOWN_BITS
+from tests.support.harness.control.slowdowns import FAULTS, run_scenario
 
 SEEDS = 20
 

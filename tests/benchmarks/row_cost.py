@@ -8,8 +8,8 @@ own checks.
 import argparse
 import time
 
-from cluster.rack.fair_share import target
-from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from cluster.power.fair_share import target
+from cluster.power.units import SHARES_TOTAL, PowerDomainId, watts_of
 from simulations.power.measure import missing_watts, wants_of
 from simulations.power.nested_site import NestedSite
 from simulations.power.operator import DOMAIN_ID

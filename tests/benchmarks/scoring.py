@@ -3,8 +3,8 @@
 from collections import Counter
 from typing import NamedTuple
 
-from esnode.power.capacity._work_tally import WorkTally
-from esnode.readings._speed_curves import DEFAULT
+from esnode.model.speed_curves import DEFAULT
+from esnode.power.forecast.work_tally import WorkTally
 from simulations.replay.demand_score import WARM_UP_SECONDS
 
 UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135

@@ -14,8 +14,8 @@ from tests.benchmarks.measuring import (
     percentile,
     scraper,
 )
-from tests.support.harness.agents import ask, running_agent, wait_until
-from tests.support.harness.peer_processes import node_exporter
+from tests.support.harness.agent.agents import ask, running_agent, wait_until
+from tests.support.harness.third_party.peer_processes import node_exporter
 
 LARGE = ("--hardware=simulated:h100x16", "--metric-aliases=esnode-core,dcgm")
 """Flags for an agent that serves about 2,000 samples."""

@@ -11,16 +11,16 @@ from itertools import repeat
 from pathlib import Path
 
 from cluster.base.structs import replace
-from cluster.rack._feeds import BREAKER_RATIO
+from cluster.power.feeds import BREAKER_RATIO
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.power._wiring.ratings import Rating, raised_rating
-from esnode.power._wiring.second_feed import rating_fallback
-from esnode.power.report._fallback import fallback_limits
+from esnode.power.report.fallback import fallback_limits
+from esnode.power.wiring.ratings import Rating, raised_rating
+from esnode.power.wiring.second_feed import rating_fallback
 from simulations.driver import run_all
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import TraceRack
-from simulations.replay._generated_demand import generate_demand
+from simulations.replay.generated_demand import generate_demand
 from tests.benchmarks.fixed_limits import best_fixed_limit
 from tests.benchmarks.more_nodes import USABLE_RATIO
 from tests.benchmarks.scoring import scores

@@ -10,7 +10,7 @@ from pathlib import Path
 from esnode.drivers.simulated.sensors import parse_sensors
 from simulations.power.runs import PEAK_RATIO
 from simulations.replay import serving
-from simulations.replay._clock_curves import CLOCKS, DEFAULT_CLOCKS
+from simulations.replay.clock_curves import CLOCKS, DEFAULT_CLOCKS
 from simulations.replay.serving_plant import NODES
 from simulations.replay.serving_scenarios import SCENARIOS, make_plant, read_recordings
 from tests.benchmarks.allocation import NODE_WATTS

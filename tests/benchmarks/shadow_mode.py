@@ -17,8 +17,8 @@ from pathlib import Path
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from simulations.replay import demand, demand_score
 from tests.benchmarks.allocation import NODE_WATTS
-from tests.support.harness.agents import wait_until
-from tests.support.harness.nvml_racks import NvmlRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.nvml_racks import NvmlRack
 
 TARGET_POINTS = 4
 

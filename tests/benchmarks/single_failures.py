@@ -10,7 +10,7 @@ import sys
 from itertools import product
 
 from tests.simulation.single_failure_life import AMPERES_PER_NODE, FAILURES, WIRINGS
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 
 LOSS_POINTS_MAX = 3
 

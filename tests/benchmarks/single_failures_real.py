@@ -14,8 +14,8 @@ from pathlib import Path
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.drivers.simulated.store import Store
 from esnode.drivers.simulated.truth import PhysicalTruth
-from simulations._phasors.currents import breaker_amperes
-from simulations._phasors.peaks import BreakerPeaks
+from simulations.phasors.currents import breaker_amperes
+from simulations.phasors.peaks import BreakerPeaks
 from tests.benchmarks.single_failures import LOSS_POINTS_MAX
 from tests.simulation.cords_life import CONTINUOUS_RATIO
 from tests.simulation.single_failure_life import (
@@ -26,9 +26,9 @@ from tests.simulation.single_failure_life import (
     tuned_limit_watts,
 )
 from tests.support.builders.demand_traces import demand_file
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import boottime_seconds
-from tests.support.harness.trace_racks import TraceRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import boottime_seconds
+from tests.support.harness.power.trace_racks import TraceRack
 
 AMPERES = 100
 GRACE_SECONDS = 30

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.benchmarks.measuring import Row, median
-from tests.support.harness.agents import clean_environment, esnode_command, running_agent
-from tests.support.harness.peer_processes import node_exporter
+from tests.support.harness.agent.agents import clean_environment, esnode_command, running_agent
+from tests.support.harness.third_party.peer_processes import node_exporter
 
 
 def measure(*, is_quick: bool) -> Iterator[Row]:

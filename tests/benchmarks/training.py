@@ -14,12 +14,12 @@ from statistics import fmean
 from esnode.drivers.simulated.sensors import REALISTIC
 from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
-from simulations.replay._training import evaluate
-from simulations.replay._training.case import read_case
-from simulations.replay._training.plant import STEPS, WARM_UP_STEPS
+from simulations.replay.training import evaluate
+from simulations.replay.training.case import read_case
+from simulations.replay.training.plant import STEPS, WARM_UP_STEPS
 from tests.benchmarks.allocation import NODE_WATTS
-from tests.support.harness.slurm import slurm_cluster
-from tests.support.harness.training_racks import SLURM_NODES, SlurmTrainingRack
+from tests.support.harness.third_party.slurm import slurm_cluster
+from tests.support.harness.training.training_racks import SLURM_NODES, SlurmTrainingRack
 
 MODES = [(has_gangs, has_peak) for has_peak in (False, True) for has_gangs in (True, False)]
 

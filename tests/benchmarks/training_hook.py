@@ -15,8 +15,8 @@ import tempfile
 from pathlib import Path
 
 from tests.benchmarks.measuring import machine_line
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.training_programs import (
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.training_programs import (
     LIGHTNING,
     LOOP_HOOK,
     PROGRAMS,

@@ -14,7 +14,7 @@ from mypy import build, nodes, types
 from mypy.main import process_options
 from mypy.server.subexpr import get_subexpressions
 
-PACKAGES = ("cli", "sdk", "console", "display", "_web", "overview")
+PACKAGES = ("cli", "sdk", "views")
 
 
 def container_of(expression):

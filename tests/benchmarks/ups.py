@@ -10,10 +10,10 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.support.harness import nut
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import PowerRack, boottime_seconds
-from tests.support.harness.temporary_limits import is_within, loaded_rack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import PowerRack, boottime_seconds
+from tests.support.harness.power.temporary_limits import is_within, loaded_rack
+from tests.support.harness.third_party import nut
 
 ROUNDS = 3
 

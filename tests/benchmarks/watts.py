@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.soak.machines import SoakRack
 from tests.soak.power import percentiles
 from tests.soak.shifts import Shifts
-from tests.support.harness.power_racks import boottime_seconds
+from tests.support.harness.power.power_racks import boottime_seconds
 
 EVERY_SECONDS = 12.0
 STARTED_SECONDS = 4.0

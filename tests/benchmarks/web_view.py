@@ -21,8 +21,8 @@ from pathlib import Path
 import psutil
 
 from esnode.cli.demo.cluster import end_jobs
-from tests.support.harness.agents import REPOSITORY, wait_until
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import REPOSITORY, wait_until
+from tests.support.harness.power.power_racks import PowerRack
 
 REFRESH_SECONDS = 3.0
 CUTS = 6
@@ -139,7 +139,7 @@ def measure_unwatched(baseline, seconds):
         time.sleep(seconds)
         for name, agent in agents.items():
             percent = 100 * (cpu_seconds(agent) - before[name]) / seconds
-            program = "import sys, esnode.daemon.node; print(len(sys.modules))"
+            program = "import sys, esnode.agent.node; print(len(sys.modules))"
             modules = int(
                 subprocess.check_output([sys.executable, "-c", program], cwd=checkouts[name])
             )

@@ -15,15 +15,15 @@ from statistics import fmean
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
-from cluster.rack.model import NodeState
-from esnode.power._currents import expected
-from esnode.power._currents.gauges import metered_pdus
-from esnode.power._currents.mismatch import apparent_power
-from esnode.power._wiring.loads import Load as StatedLoad
-from esnode.power._wiring.table import read_stated_wiring
+from cluster.status.model import NodeState
+from esnode.power.currents import expected
+from esnode.power.currents.gauges import metered_pdus
+from esnode.power.currents.mismatch import apparent_power
 from esnode.power.measure.external_meters.rack_total import RackNode
-from simulations._phasors.currents import breaker_amperes
-from simulations._phasors.wiring import DELTA, WYE, Bank, Busway, Cord, Feed, Load, Site
+from esnode.power.wiring.loads import Load as StatedLoad
+from esnode.power.wiring.table import read_stated_wiring
+from simulations.phasors.currents import breaker_amperes
+from simulations.phasors.wiring import DELTA, WYE, Bank, Busway, Cord, Feed, Load, Site
 from tests.support.builders.current_reports import meter_report
 
 IDLE_WATTS, BUSY_WATTS = 2100, 8900

@@ -18,8 +18,8 @@ from tests.compat.interfaces import DELETED_COMMANDS, FROZEN, read_frozen
 from tests.compat.racks import ONE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.policy_agents import write_profile
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.control.policy_agents import write_profile
 
 HEALTH_CHECKS = (
     "status", "status --json", "cluster status", "cluster status --json", "cluster alerts",

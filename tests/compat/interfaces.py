@@ -73,8 +73,8 @@ def config_entries():
 
 
 def metric_entries():
-    from esnode.metrics import served_metrics
-    from esnode.metrics._alias_sets import ALIASES
+    from esnode.telemetry.metrics import served_metrics
+    from esnode.telemetry.metrics.alias_sets import ALIASES
 
     for metric in served_metrics(tuple(ALIASES), is_kubernetes=True):
         yield metric.name
@@ -184,9 +184,9 @@ def _routes():
     """Build both HTTP applications and record the routes that they register."""
     from types import SimpleNamespace
 
-    from esnode.api.web import App
+    from esnode.agent.api.web import App
+    from esnode.agent.node import Node
     from esnode.config import Config
-    from esnode.daemon.node import Node
 
     routes = []
     App.add_route = lambda app, path, route, methods: routes.append(f"{methods[0]} {path}")

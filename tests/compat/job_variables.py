@@ -18,9 +18,9 @@ from pathlib import Path
 
 from tests.compat.interfaces import FROZEN, read_frozen
 from tests.compat.release import install
-from tests.support.harness.agents import run_esnode, running_agent
-from tests.support.harness.container_engine import IMAGE, container_engine
-from tests.support.harness.job_agents import end_all, output, wait_for
+from tests.support.harness.agent.agents import run_esnode, running_agent
+from tests.support.harness.jobs.job_agents import end_all, output, wait_for
+from tests.support.harness.third_party.container_engine import IMAGE, container_engine
 
 _BOTH_GPUS = {"devices": {"gpu": 2}}
 _PCI_ORDER = {"environment": {"CUDA_DEVICE_ORDER": "PCI_BUS_ID"}}

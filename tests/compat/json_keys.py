@@ -21,11 +21,11 @@ import httpx
 from tests.compat.interfaces import FROZEN, read_frozen
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
 from tests.compat.release import install
-from tests.support.harness.agents import REPOSITORY, run_esnode
+from tests.support.harness.agent.agents import REPOSITORY, run_esnode
 
 FULL_STATUS = """
 import json
-from esnode.api.status import describe
+from esnode.agent.api.status import describe
 from tests.support.builders.snapshots import rich_snapshot
 print(json.dumps(describe(rich_snapshot(), hostname="n1", unix_seconds=2e9, uptime_seconds=1)))
 """

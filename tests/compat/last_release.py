@@ -19,7 +19,7 @@ from pathlib import Path
 
 from tests.architecture.source_files import PACKAGES
 from tests.compat.release import COMMITS, LAST_RELEASE
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 SETTINGS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
 ACCEPTED_KINDS = ("corrected result", "wording", "private name", "deleted command")

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from tests.compat.racks import UpgradingRack
 from tests.compat.recorded_state import releases_since, stored_facts
-from tests.support.harness.agents import eventually
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import eventually
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 GROWING = ("events", "timeline", "history")
 """A running agent adds to these. Everything else must be equal."""

@@ -5,7 +5,7 @@ import json
 import httpx
 from jsonschema import Draft202012Validator
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 DESCRIPTION = json.loads((REPOSITORY / "docs/openapi.json").read_text())
 # A client must accept a newer agent's keys, but this release's agents may send only declared ones.

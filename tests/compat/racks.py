@@ -3,10 +3,10 @@
 import json
 
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import eventually, run_esnode, wait_until
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.policy_agents import write_profile
-from tests.support.harness.power_racks import NAMES
+from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
+from tests.support.harness.control.policy_agents import write_profile
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import NAMES
 
 ONE, TWO, THREE = NAMES
 FLAGS = ("--control-thermal=enforce", "--control-settle=1s", "--jobs-to-peers=false")

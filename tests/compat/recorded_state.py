@@ -17,14 +17,14 @@ import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
 from tests.compat.release import COMMITS, install
-from tests.support.harness.agents import eventually, wait_until
-from tests.support.harness.hooked_jobs import HookedJob
-from tests.support.harness.power_racks import NAMES, boottime_seconds
-from tests.support.harness.three_way import released_server
-from tests.support.harness.training_programs import PROGRAMS
+from tests.support.harness.agent.agents import eventually, wait_until
+from tests.support.harness.power.power_racks import NAMES, boottime_seconds
+from tests.support.harness.training.hooked_jobs import HookedJob
+from tests.support.harness.training.three_way import released_server
+from tests.support.harness.training.training_programs import PROGRAMS
 
 RECORDINGS = Path(__file__).with_name("state")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, clean_environment
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment
 
 COMMITS = {
     "0.1.0": "40c4344",

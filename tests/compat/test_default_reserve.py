@@ -9,7 +9,7 @@ import pytest
 
 from tests.compat.release import LAST_RELEASE, install
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import eventually, run_esnode, running_agent
+from tests.support.harness.agent.agents import eventually, run_esnode, running_agent
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 

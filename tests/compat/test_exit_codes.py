@@ -7,8 +7,8 @@ import pytest
 
 from tests.compat.exit_codes import HEALTH_CHECKS, OTHER_COMMANDS, ScriptedRack, read_exit_codes
 from tests.compat.release import LAST_RELEASE
-from tests.support.harness.agents import eventually
-from tests.support.harness.forked_commands import forked_commands
+from tests.support.harness.agent.agents import eventually
+from tests.support.harness.agent.forked_commands import forked_commands
 
 
 def check_state(rack, state):

@@ -14,13 +14,17 @@ from contextlib import ExitStack
 
 import pytest
 
-from esnode._instrument import install
+from esnode.jobs.hook import install
 from tests.compat import release
 from tests.compat.racks import ONE, UpgradingRack
 from tests.compat.test_upgrade_from_0_7_0 import until
 from tests.compat.test_upgrade_from_0_8_0 import form
-from tests.support.harness.hooked_jobs import Attempt
-from tests.support.harness.training_programs import LOOP_HOOK, PROGRAMS, training_environment
+from tests.support.harness.training.hooked_jobs import Attempt
+from tests.support.harness.training.training_programs import (
+    LOOP_HOOK,
+    PROGRAMS,
+    training_environment,
+)
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 

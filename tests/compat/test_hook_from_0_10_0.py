@@ -6,14 +6,14 @@ import re
 
 import pytest
 
-from esnode._instrument import hook_environment
-from esnode._instrument.esnode_hook import job_notes
-from esnode._instrument.esnode_hook.settings import read_settings
+from esnode.jobs.hook import hook_environment
+from esnode.jobs.hook.esnode_hook import job_notes
+from esnode.jobs.hook.esnode_hook.settings import read_settings
 from tests.compat.release import install
-from tests.support.harness.differential import INEXACT, STARTED_OVER, Products, compare
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.three_way import RUNNER, released_server
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.differential import INEXACT, STARTED_OVER, Products, compare
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.three_way import RUNNER, released_server
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.xdist_group("hook-0.10.0")]
 
@@ -121,7 +121,7 @@ def test_stops_without_progress_are_still_counted(tmp_path):
     (source := tmp_path / "source").mkdir()
     install(source, "0.10.0").python(
         "-c",
-        "from esnode._instrument.esnode_hook import job_notes, settings\n"
+        "from esnode.jobs.hook.esnode_hook import job_notes, settings\n"
         f"job = settings.read_settings({variables!r})\n"
         "job_notes.begin(job); job_notes.record_stop(job, 2, ['/scratch/run'])",
     )

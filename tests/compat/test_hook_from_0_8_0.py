@@ -5,9 +5,9 @@ import contextlib
 import pytest
 
 from tests.support.builders.stateful_scripts import StatefulScript
-from tests.support.harness.hooked_jobs import ForkServer
-from tests.support.harness.three_way import SAME, Trial, released_server
-from tests.support.harness.training_programs import training_environment
+from tests.support.harness.training.hooked_jobs import ForkServer
+from tests.support.harness.training.three_way import SAME, Trial, released_server
+from tests.support.harness.training.training_programs import training_environment
 
 pytestmark = [
     pytest.mark.process,

@@ -4,10 +4,10 @@ import contextlib
 
 import pytest
 
-from tests.support.harness.differential import compare
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.three_way import released_server
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.differential import compare
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.three_way import released_server
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.xdist_group("hook-0.9.0")]
 

@@ -5,10 +5,10 @@ import shlex
 
 import pytest
 
-from tests.support.harness.differential import compare
-from tests.support.harness.hooked_jobs import Attempt, ForkServer, HookedJob
-from tests.support.harness.three_way import released_server
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.differential import compare
+from tests.support.harness.training.hooked_jobs import Attempt, ForkServer, HookedJob
+from tests.support.harness.training.three_way import released_server
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.xdist_group("hook-0.11.0")]
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from esnode.cli import cli
 from tests.compat import interfaces
 from tests.compat.release import LAST_RELEASE
-from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.agent.agents import running_agent, wait_until
 
 
 @pytest.fixture(scope="module")

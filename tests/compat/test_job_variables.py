@@ -15,9 +15,9 @@ from tests.compat.job_variables import (
 )
 from tests.compat.racks import ONE, TWO, UpgradingRack
 from tests.compat.release import LAST_RELEASE
-from tests.support.harness.agents import wait_until
-from tests.support.harness.container_engine import container_engine
-from tests.support.harness.forked_commands import forked_commands
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.third_party.container_engine import container_engine
 
 pytestmark = pytest.mark.process
 

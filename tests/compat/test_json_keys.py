@@ -6,11 +6,11 @@ from typing import get_type_hints, is_typeddict
 
 import pytest
 
-from esnode.readings.codes import EventCode
-from esnode.readings.schemas._job_spec import SpecDocument
-from esnode.readings.uncoded_text import decode_event
-from esnode.workloads._model.ids import make_job_id
-from esnode.workloads._model.spec import KEYS
+from esnode.jobs.model.ids import make_job_id
+from esnode.jobs.model.spec import KEYS
+from esnode.model.codes import EventCode
+from esnode.model.documents.job_spec import SpecDocument
+from esnode.model.uncoded_text import decode_event
 from tests.compat.interfaces import DELETED_COMMANDS, read_frozen
 from tests.compat.json_keys import documents, key_paths
 from tests.compat.openapi import checked_status, operations, violations

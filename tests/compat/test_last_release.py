@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from tests.compat.release import install
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 PRIVATE_DIRECTORY = (
     "tests/e2e/process/test_job_outcomes.py"

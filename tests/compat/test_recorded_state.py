@@ -17,10 +17,10 @@ from tests.compat.recorded_state import (
     training_command,
 )
 from tests.compat.release import COMMITS, LAST_RELEASE
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.power_racks import boottime_seconds
-from tests.support.harness.training_programs import training_environment
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.power.power_racks import boottime_seconds
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.training_programs import training_environment
 
 pytestmark = pytest.mark.process
 STEPS_COUNT = 12

@@ -7,7 +7,7 @@ import pytest
 
 from tests.compat import interfaces
 from tests.compat.release import LAST_RELEASE, install
-from tests.support.harness.agents import running_agent
+from tests.support.harness.agent.agents import running_agent
 
 
 @pytest.mark.slow

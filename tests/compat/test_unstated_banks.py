@@ -9,7 +9,7 @@ import pytest
 
 from tests.compat.racks import ONE, UpgradingRack
 from tests.compat.release import install
-from tests.support.harness.agents import eventually, run_esnode
+from tests.support.harness.agent.agents import eventually, run_esnode
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 

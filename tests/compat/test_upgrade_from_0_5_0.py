@@ -16,8 +16,8 @@ from tests.compat.release import install
 from tests.support.builders.meters import config_text, table
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.fakes.redfish import linked_pdus, redfish_service
-from tests.support.harness.agents import esnode_command, run_esnode, running_agent, wait_until
-from tests.support.harness.power_racks import REST_WATTS, boottime_seconds
+from tests.support.harness.agent.agents import esnode_command, run_esnode, running_agent, wait_until
+from tests.support.harness.power.power_racks import REST_WATTS, boottime_seconds
 
 pytestmark = pytest.mark.process
 

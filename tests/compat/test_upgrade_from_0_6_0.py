@@ -14,11 +14,11 @@ import pytest
 
 from tests.compat.racks import ONE, TWO, UpgradingRack
 from tests.compat.release import install
-from tests.support.harness.agents import wait_until
-from tests.support.harness.container_engine import IMAGE, container_engine
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.paced_training import REPORTED_STEPS
-from tests.support.harness.training_programs import (
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.third_party.container_engine import IMAGE, container_engine
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.paced_training import REPORTED_STEPS
+from tests.support.harness.training.training_programs import (
     LIGHTNING,
     LOOP_COUNTER,
     PROGRAMS,

@@ -15,11 +15,11 @@ import pytest
 
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
 from tests.compat.release import install
-from tests.support.harness.agents import eventually, wait_until
-from tests.support.harness.differential import compare
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.training_programs import (
+from tests.support.harness.agent.agents import eventually, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.training.differential import compare
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.training_programs import (
     LIGHTNING,
     LOOP_COUNTER,
     PROGRAMS,

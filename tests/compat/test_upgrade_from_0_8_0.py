@@ -16,8 +16,8 @@ import pytest
 from tests.compat.racks import ONE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.compat.test_upgrade_from_0_7_0 import check_nothing_to_change, signed_records, until
-from tests.support.harness.agents import clean_environment, eventually, run_esnode, wait_until
-from tests.support.harness.job_agents import supervisor_pid
+from tests.support.harness.agent.agents import clean_environment, eventually, run_esnode, wait_until
+from tests.support.harness.jobs.job_agents import supervisor_pid
 
 pytestmark = pytest.mark.process
 slow = pytest.mark.slow

@@ -14,9 +14,9 @@ from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.compat.test_upgrade_from_0_7_0 import until
 from tests.compat.test_upgrade_from_0_8_0 import form
-from tests.support.harness.agents import REPOSITORY, eventually, wait_until
-from tests.support.harness.power_racks import NAMES
-from tests.support.harness.second_feed import METER_SECONDS, FedRack
+from tests.support.harness.agent.agents import REPOSITORY, eventually, wait_until
+from tests.support.harness.power.power_racks import NAMES
+from tests.support.harness.power.second_feed import METER_SECONDS, FedRack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 NEW_FILES = ("power/restrictions.json", "power/gpu-ranges.json", "hardware-levels.json")

@@ -13,7 +13,7 @@ import pytest
 
 from tests.architecture.source_files import PACKAGES
 from tests.compat.release import install
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     REPOSITORY,
     eventually,
     run_esnode,

@@ -18,8 +18,8 @@ from cluster.membership.records import (
     decode_request,
     encode_membership_record,
 )
-from cluster.rack.report import decode_report
-from cluster.rack.wire import decode_node_state, decode_rack_state
+from cluster.status.report import decode_report
+from cluster.status.wire import decode_node_state, decode_rack_state
 from cluster.transport.stream_frames import FrameReader, decode_frame
 from tests.compat.golden.stream_cases import stream_cases
 from tests.fuzz.mutation import Mutator

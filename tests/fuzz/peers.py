@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.gossip.effects import MemberChanged, Rejected, Send
 from cluster.gossip.inputs import Datagram
 from cluster.gossip.messages import Address

@@ -7,9 +7,9 @@ import pytest
 from click.testing import CliRunner
 
 from esnode.cli import cli
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.forked_commands import run_life
-from tests.support.harness.suggested_commands import parse, suggestions
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.agent.forked_commands import run_life
+from tests.support.harness.views.suggested_commands import parse, suggestions
 
 REPORTED = {
     "freeze": "cluster freeze",
@@ -176,8 +176,8 @@ UNKNOWN_TO_THE_MESSAGE = {
     "esnode/cli/cluster/join.py": {"NODE"},  # the agent is down
     "esnode/cli/cluster/screen.py": {"NODE", "RACK"},  # any row of a table
     "esnode/cli/diagnostics.py": {"JOB"},  # the operator chooses which job to give up
-    "esnode/cli/job/_many.py": {"JOB"},  # the arguments could not be parsed
-    "esnode/cli/job/submit.py": {"JOB"},  # the job to wait for
+    "esnode/cli/jobs/many.py": {"JOB"},  # the arguments could not be parsed
+    "esnode/cli/jobs/submit.py": {"JOB"},  # the job to wait for
     "esnode/cli/listings.py": {"RACK"},
     "esnode/cli/shared/guesses.py": {
         "RACK",
@@ -190,14 +190,14 @@ UNKNOWN_TO_THE_MESSAGE = {
         "SIGNAL",
         "VALUE",
     },
-    "esnode/metrics/events.py": {"NUMBER"},
-    "esnode/power/_unmet/kinds.py": {"SLOT"},  # in a preview, and in another rack's summary
-    "esnode/power/admin/layout_changes.py": {"NODE", "SLOT"},  # new names
-    "esnode/power/admin/reserved_slots.py": {"NODE"},  # the operator chooses the surplus nodes
+    "esnode/telemetry/metrics/events.py": {"NUMBER"},
+    "esnode/power/unmet/kinds.py": {"SLOT"},  # in a preview, and in another rack's summary
+    "esnode/power/budgets/layout_changes.py": {"NODE", "SLOT"},  # new names
+    "esnode/power/budgets/reserved_slots.py": {"NODE"},  # the operator chooses the surplus nodes
     # An alert has no operator's name or role, and a Secret may cover racks without nodes.
-    "esnode/sdk/_alerts.py": {"JOB", "NEW_NAME", "OLD_NAME", "RACKS", "ROLE"},
-    "esnode/sdk/_curtailment/limit_warnings.py": {"NODE"},  # any node of the racks
-    "esnode/sdk/_membership/operators.py": {"SERIAL"},  # of a certificate that no agent has seen
+    "esnode/sdk/alerts.py": {"JOB", "NEW_NAME", "OLD_NAME", "RACKS", "ROLE"},
+    "esnode/sdk/curtailment/limit_warnings.py": {"NODE"},  # any node of the racks
+    "esnode/sdk/cluster/operators.py": {"SERIAL"},  # of a certificate that no agent has seen
 }
 
 

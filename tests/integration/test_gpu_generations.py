@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from cluster.base.structs import replace
-from esnode.readings.host import MemoryReading
+from esnode.model.readings.host import MemoryReading
 from tests.integration.test_reported_machines import check_usable
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 from tests.support.machines.generations import GENERATIONS, machine_of
 from tests.support.machines.inline_agent import InlineAgent
 

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from esnode.drivers.ipmi import parse_sensors
-from esnode.readings.power import IpmiReading
+from esnode.model.readings.power import IpmiReading
 from esnode.telemetry.collectors.systemd import parse_units
 from tests.support.builders.samples import sample
 from tests.support.fakes.nvml_library.library import Value

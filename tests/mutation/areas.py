@@ -7,10 +7,8 @@ class Area(NamedTuple):
     modules: tuple[str, ...]
     tests: tuple[str, ...] = (
         "cluster",
-        "esnode/cluster_jobs",
-        "esnode/migration",
         "esnode/power",
-        "esnode/workloads",
+        "esnode/jobs",
     )
     """The area's tests, as files and folders in `tests/unit`."""
 
@@ -18,22 +16,22 @@ class Area(NamedTuple):
 AREAS = {
     "ledger": Area(
         modules=(
-            "cluster.rack.ledger.account",
-            "cluster.rack.ledger.closing",
-            "cluster.rack.ledger.ledger",
-            "cluster.rack.ledger.rollback_detection",
-            "cluster.rack.ledger.transfers",
+            "cluster.power.ledger.account",
+            "cluster.power.ledger.closing",
+            "cluster.power.ledger.ledger",
+            "cluster.power.ledger.rollback_detection",
+            "cluster.power.ledger.transfers",
         )
     ),
-    "actuator": Area(modules=("cluster.rack.actuator", "esnode.power.enforce.cap_writer")),
+    "actuator": Area(modules=("cluster.power.actuator", "esnode.power.enforce.cap_writer")),
     "rack-power": Area(
         modules=(
-            "cluster.rack._minute_account",
-            "cluster.rack._regulation",
-            "cluster.rack.power",
-            "cluster.rack.power_domain",
+            "cluster.power.minute_account",
+            "cluster.power.regulation",
+            "cluster.power.rack_power",
+            "cluster.power.domain",
         ),
-        tests=("cluster/rack",),
+        tests=("cluster/power",),
     ),
     "setter": Area(
         modules=("esnode.power.enforce.setter.setter", "esnode.power.plan.device_limits"),
@@ -41,10 +39,10 @@ AREAS = {
     ),
     "reserve": Area(
         modules=(
-            "esnode.power.measure._frozen_meter",
+            "esnode.power.measure.frozen_meter",
             "esnode.power.measure.node_meter_check",
             "esnode.power.measure.uncapped_estimate",
-            "esnode.power.plan._reserve_learner",
+            "esnode.power.plan.reserve_learner",
             "esnode.power.plan.draw_feedback",
             "esnode.power.plan.external_writers",
         ),
@@ -53,27 +51,27 @@ AREAS = {
     "gate": Area(modules=("esnode.power.gate",)),
     "ownership": Area(
         modules=(
-            "cluster.rack.migration.destination",
-            "cluster.rack.migration.ownership",
-            "cluster.rack.migration.source",
+            "cluster.migration.destination",
+            "cluster.migration.ownership",
+            "cluster.migration.source",
         )
     ),
     "job-table": Area(
-        modules=("esnode.workloads._model.state",),
-        tests=("esnode/workloads/model", "esnode/cluster_jobs", "esnode/migration/transfer"),
+        modules=("esnode.jobs.model.state",),
+        tests=("esnode/jobs/model", "esnode/jobs/cluster", "esnode/jobs/migration"),
     ),
     "recovery": Area(
-        modules=("esnode._cluster_jobs.recovery.recovery",), tests=("esnode/cluster_jobs",)
+        modules=("esnode.jobs.cluster.recovery.recovery",), tests=("esnode/jobs/cluster",)
     ),
     "unknown": Area(
         modules=(
-            "esnode.metrics.model",
+            "esnode.telemetry.metrics.model",
             "esnode.telemetry.derive.counters",
             "esnode.telemetry.derive.power",
         ),
-        tests=("esnode/metrics", "esnode/telemetry/derive"),
+        tests=("esnode/telemetry/metrics", "esnode/telemetry/derive"),
     ),
-    "outcomes": Area(modules=("esnode.workloads._model.outcome",)),
+    "outcomes": Area(modules=("esnode.jobs.model.outcome",)),
     "signatures": Area(
         modules=(
             "cluster.base.signatures",
@@ -83,69 +81,69 @@ AREAS = {
     ),
     "circuits": Area(
         modules=(
-            "cluster.rack.ledger._portions",
-            "esnode.power._currents.overload",
-            "esnode.power._wiring.busway",
-            "esnode.power._wiring.electrical",
-            "esnode.power._wiring.ledgers",
-            "esnode.power._wiring.ratings",
-            "esnode.power._wiring.steps",
-            "esnode.power._wiring.wanted",
+            "cluster.power.ledger.portions",
+            "esnode.power.currents.overload",
+            "esnode.power.wiring.busway",
+            "esnode.power.wiring.electrical",
+            "esnode.power.wiring.ledgers",
+            "esnode.power.wiring.ratings",
+            "esnode.power.wiring.steps",
+            "esnode.power.wiring.wanted",
         ),
         tests=(
             "esnode/power/wiring",
             "esnode/power/currents",
-            "cluster/rack/ledger/test_circuit_records.py",
+            "cluster/power/ledger/test_circuit_records.py",
             "esnode/power/site",
-            "esnode/power/admin",
+            "esnode/power/budgets",
         ),
     ),
     "feeds": Area(
         modules=(
-            "cluster.rack._feeds",
-            "cluster.rack.ledger._fallback",
-            "esnode.power._wiring.second_feed",
-            "esnode.power.rack._fallbacks",
+            "cluster.power.feeds",
+            "cluster.power.ledger.fallback",
+            "esnode.power.wiring.second_feed",
+            "esnode.power.rack.fallbacks",
         ),
         tests=(
             "esnode/power/wiring",
-            "esnode/power/admin",
+            "esnode/power/budgets",
             "esnode/power/rack",
-            "cluster/rack/ledger/test_circuit_records.py",
-            "cluster/rack/test_feed_watch.py",
+            "cluster/power/ledger/test_circuit_records.py",
+            "cluster/power/test_feed_watch.py",
         ),
     ),
     "roles": Area(
         modules=(
-            "esnode.api._access.guard",
-            "esnode.api._access.requests",
-            "esnode.readings._routes.table",
+            "esnode.agent.api.access.guard",
+            "esnode.agent.api.access.requests",
+            "esnode.model.routes.table",
         ),
-        tests=("esnode/api",),
+        tests=("esnode/agent/api",),
     ),
     "queue": Area(
         modules=(
-            "cluster.rack.migration._queue_rules",
-            "esnode.workloads._model.user_limits",
-            "esnode.workloads.scheduler._cluster_order",
+            "cluster.migration.queue_rules",
+            "esnode.jobs.model.user_limits",
+            "esnode.jobs.placement.rules.cluster_order",
         ),
         tests=(
-            "cluster/rack/migration/test_queue_rules.py",
-            "esnode/workloads/model/test_user_limits.py",
-            "esnode/workloads/placement/test_cluster_queue.py",
-            "esnode/workloads/scheduler/test_cluster_order.py",
+            "cluster/migration/test_queue_rules.py",
+            "esnode/jobs/model/test_user_limits.py",
+            "esnode/jobs/placement/test_cluster_queue.py",
+            "esnode/jobs/placement/rules/test_cluster_order.py",
         ),
     ),
     "retries": Area(
         modules=(
-            "esnode.migration._transfer._failures",
-            "esnode.migration._transfer.backoff",
-            "esnode.workloads._model.crashes",
+            "esnode.jobs.migration.failures",
+            "esnode.jobs.migration.backoff",
+            "esnode.jobs.model.crashes",
         ),
-        tests=("esnode/migration/transfer", "esnode/workloads/model/test_crashes.py"),
+        tests=("esnode/jobs/migration", "esnode/jobs/model/test_crashes.py"),
     ),
     "inbound": Area(
-        modules=("esnode.migration._transfer.admission", "esnode.migration._transfer.inbound"),
-        tests=("esnode/migration/transfer",),
+        modules=("esnode.jobs.migration.admission", "esnode.jobs.migration.inbound"),
+        tests=("esnode/jobs/migration",),
     ),
 }

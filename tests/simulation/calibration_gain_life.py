@@ -24,11 +24,11 @@ from cluster.base.structs import replace
 from esnode.drivers.simulated.machine import Created
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.physics import operate
-from esnode.power.capacity._assumptions import IDLE_RATIO
-from esnode.power.capacity._calibration import MARGIN_RATIO
+from esnode.model.interpolation import interpolate
+from esnode.model.speed_curves import DEFAULT
+from esnode.power.forecast.assumptions import IDLE_RATIO
+from esnode.power.forecast.calibration import MARGIN_RATIO
 from esnode.power.measure.uncapped_bound import EFFICIENCY
-from esnode.readings._speed_curves import DEFAULT
-from esnode.readings.interpolation import interpolate
 from simulations.life.cluster import Cluster
 from simulations.life.sandbox import patch
 from tests.simulation.operator_life import BusySite

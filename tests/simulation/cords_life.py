@@ -17,14 +17,14 @@ from pathlib import Path
 
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
 from esnode.drivers.simulated.physics import chassis_power_watts
-from esnode.sdk._base import plan
-from esnode.sdk._base.errors import Unreachable
-from simulations._phasors.currents import breaker_amperes
-from simulations._phasors.peaks import BreakerPeaks
-from simulations._phasors.wiring import WYE, Bank, Busway, Cord, Feed, Load, Site, rotated
+from esnode.sdk.base import plan
+from esnode.sdk.base.errors import Unreachable
 from simulations.life import operations
-from simulations.life._draws import limit_watts, wall_watts
 from simulations.life.cluster import Cluster
+from simulations.life.draws import limit_watts, wall_watts
+from simulations.phasors.currents import breaker_amperes
+from simulations.phasors.peaks import BreakerPeaks
+from simulations.phasors.wiring import WYE, Bank, Busway, Cord, Feed, Load, Site, rotated
 from tests.simulation.row_life import SEED
 from tests.simulation.wiring_life import WiredRack
 

@@ -15,11 +15,11 @@ from pathlib import Path
 import trio
 
 from esnode.drivers.simulated.physics import chassis_power_watts
-from esnode.readings._currents import CircuitCurrent
-from esnode.readings.meters import Point
-from simulations._phasors.currents import breaker_amperes, feed_watts
-from simulations._phasors.wiring import DELTA, Bank, Busway, Cord, Feed, Load, Site
+from esnode.model.readings.currents import CircuitCurrent
+from esnode.model.readings.meters import Point
 from simulations.life.sandbox import patch
+from simulations.phasors.currents import breaker_amperes, feed_watts
+from simulations.phasors.wiring import DELTA, Bank, Busway, Cord, Feed, Load, Site
 from tests.simulation.cords_life import CordedRacks, server
 from tests.support.fakes.banked_pdus import GAIN_ERROR_RATIO, SENSORS, BankedPdu
 
@@ -93,7 +93,7 @@ class MeteredRacks(CordedRacks):
             await trio.sleep(0.02)
             return result
 
-        patch("tests.support.harness.simulated_pdu:boottime_seconds", lambda: self.life.now)
+        patch("tests.support.harness.power.simulated_pdu:boottime_seconds", lambda: self.life.now)
         patch("esnode.drivers.meters.meter:make_client", lambda spec: PduClient(self, self.pdu))
         patch("esnode.drivers.meters.meter:_in_thread", in_thread)
         patch("esnode.drivers.meters.meter:NetworkMeter._close", lambda meter: None)

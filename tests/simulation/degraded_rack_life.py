@@ -12,10 +12,10 @@ from pathlib import Path
 from statistics import fmean
 
 from esnode.drivers.simulated.machine import CLEAR, LimitSet
-from esnode.power._departure import Stop
-from simulations.life._draws import limit_watts, wall_watts
-from simulations.life._ignore_operations import _reload
+from esnode.power.node.departure import Stop
+from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.hardware import Hardware
+from simulations.life.ignore_operations import _reload
 from simulations.life.sandbox import patch
 from tests.simulation.cords_life import CordedRacks
 from tests.simulation.single_failure_life import BusyRack, site_lines
@@ -176,7 +176,7 @@ def bank_raised_by_an_earlier_release(folder):
 
     The bank's only node must stay within that rating anyway.
     """
-    patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
+    patch("esnode.power.wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2, 18)
     config = rack.life.config("bank:r01.a-4")
     assert config.peak_watts > config.fallback.peak_watts
@@ -196,7 +196,7 @@ def lost_feed_with_unwatched_bank(folder):
     server. The status must name such a bank, and not claim that the lower budget for one feed is
     met.
     """
-    patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
+    patch("esnode.power.wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2)
     rack.load(0.0, "n1")
     rack.victim.kill()
@@ -214,7 +214,7 @@ def uncovered_pdu_loss(folder):
     """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02"})
     command = "power budget set r01 --breaker 16A --volts 400 --phases 3 --pdus 2 --cords 4+2"
-    signing = patch("esnode.power._wiring.table:_allowing_for_lost_pdu", lambda wiring: wiring)
+    signing = patch("esnode.power.wiring.table:_allowing_for_lost_pdu", lambda wiring: wiring)
     racks.sign("n1", command)
     racks.until(lambda: "the loss of one PDU" in racks.run("n2", "power site status").output)
     status = racks.run("n1", "power status")
@@ -223,7 +223,7 @@ def uncovered_pdu_loss(folder):
     assert racks.is_open("n1")
     earlier_watts = racks.life.config("rack:r01").budget_watts
 
-    patch("esnode.power._wiring.table:_allowing_for_lost_pdu", signing)
+    patch("esnode.power.wiring.table:_allowing_for_lost_pdu", signing)
     racks.sign("n1", command)
 
     racks.until(lambda: racks.run("n1", "power status").exit_code == 0)

@@ -11,8 +11,8 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from esnode.power._departure import Stop
-from simulations.life._feeds import wire
+from esnode.power.node.departure import Stop
+from simulations.life.feeds import wire
 from tests.simulation.feed_life import Rack
 
 FEEDS = "--feeds pdu-a,pdu-b"

@@ -14,7 +14,7 @@ import traceback
 from pathlib import Path
 
 from cluster.base.ids import NodeId
-from simulations.life._draws import wall_watts
+from simulations.life.draws import wall_watts
 from tests.simulation.row_life import Row
 
 

@@ -11,12 +11,12 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from esnode.power._held_back import temporary_limit_of
-from esnode.power.admin.declared import read_declared_racks
+from esnode.power.budgets.declared import read_declared_racks
+from esnode.power.node.held_back import temporary_limit_of
 from esnode.sdk import Agent, Operator
-from esnode.sdk._power.reconciler import Reconciler
-from simulations.life._feeds import wire
+from esnode.sdk.power.reconciler import Reconciler
 from simulations.life.cluster import Cluster
+from simulations.life.feeds import wire
 from tests.simulation.row_life import Row
 
 FALLBACK_WATTS = 2300

@@ -14,16 +14,16 @@ import traceback
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.machine import FaultInjected
 from esnode.power.site.file import declared_racks, load_site
 from esnode.sdk import Agent, Operator
-from esnode.sdk._base.session import Session
-from esnode.sdk._power.reconciler import Reconciler
+from esnode.sdk.base.session import Session
+from esnode.sdk.power.reconciler import Reconciler
 from simulations.life import operations
-from simulations.life._operator_operations import forked, second_operator
 from simulations.life.cluster import ADMIN, Cluster
+from simulations.life.operator_operations import forked, second_operator
 from simulations.life.sandbox import patch
 from tests.simulation.row_life import SEED
 from tests.simulation.site_life import Site
@@ -119,8 +119,8 @@ def limit_keeps_its_racks():
     site.keep({})
     site.declare(a=(2000, "r01"), b=(1100, "r02"))
     with (
-        without("esnode.sdk._power.domain_departure:compare_bounds"),
-        without("esnode.sdk._power.site:compare_bounds"),
+        without("esnode.sdk.power.domain_departure:compare_bounds"),
+        without("esnode.sdk.power.site:compare_bounds"),
     ):
         site.apply()
     report = site.run("n1", f"power limit report {added[0]}")
@@ -271,7 +271,7 @@ def row_counts_a_fixed_rack_as_it_is():
     site.store_fixed_rack(r01_watts=800, r02_watts=800, row_watts=1600)
     site.declare(rack_watts=800, a=(1600, "r01", "r02"))
     site.apply()
-    with without("esnode.sdk._power.budgets:check_divisions"):
+    with without("esnode.sdk.power.budgets:check_divisions"):
         site.sign("n1", "power budget set r02 950W")
         site.until(lambda: site.caps_in(("r01", "r02")) < 1550)
         site.sign("n1", "power budget set r02 1300W")

@@ -7,14 +7,14 @@ from itertools import count
 
 from esnode.drivers.simulated import machine
 from simulations.life import maintenance_operations
-from simulations.life._slow_faults import (
+from simulations.life.hardware import MODEL
+from simulations.life.server import REST_WATTS_PER_GPU, Server
+from simulations.life.slow_faults import (
     coarsen_meter,
     falsify_meter,
     freeze_meter,
     set_uncapped_load,
 )
-from simulations.life.hardware import MODEL
-from simulations.life.server import REST_WATTS_PER_GPU, Server
 
 COOL_WATTS = 200
 """The watts that a server's fans and CPUs draw for each GPU, before the disturbance

@@ -6,7 +6,7 @@
 import json
 
 from tests.simulation.pairs_life import parse_case
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 
 FAILED_BEFORE = (
     "strict:low-reserve+bursts@all",

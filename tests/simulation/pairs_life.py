@@ -31,12 +31,12 @@ from typing import NamedTuple
 import trio
 
 from esnode.drivers.simulated.physics import chassis_power_watts
-from simulations._phasors.currents import breaker_amperes
-from simulations.life._feeds import wire
-from simulations.life._slow_faults import install_meters, set_uncapped_load
 from simulations.life.cluster import Cluster
+from simulations.life.feeds import wire
 from simulations.life.sandbox import patch
 from simulations.life.server import REST_WATTS_PER_GPU
+from simulations.life.slow_faults import install_meters, set_uncapped_load
+from simulations.phasors.currents import breaker_amperes
 from tests.simulation.cords_life import CONTINUOUS_RATIO, CordedRacks
 from tests.simulation.pair_disturbances import (
     COOL_WATTS,

@@ -17,15 +17,15 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from cluster.base.files import ISSUER_KEY
+from esnode.base.clock import unix_seconds
 from esnode.client import AgentRefused, request_document, socket_endpoint
-from esnode.kubernetes.invites import expiring_invite
-from esnode.runtime.clock import unix_seconds
-from esnode.sdk._alerts import standalone_alerts
+from esnode.control.schedulers.kubernetes.invites import expiring_invite
+from esnode.sdk.alerts import standalone_alerts
 from simulations.life import operations, sandbox
 from simulations.life.cluster import ADMIN
 from tests.simulation.operator_life import BusySite
 from tests.simulation.wiring_life import WiredRack
-from tests.support.harness.suggested_commands import printed_command
+from tests.support.harness.views.suggested_commands import printed_command
 
 
 def shown(site, view, node="n1"):
@@ -299,9 +299,9 @@ def job_reclaim():
     site.wait(15)
     type_in(site, "job submit --name train --gpus 1 --preemptible -- true")
     wait_for(site, lambda: "state running" in shown(site, "job show train"))
-    sandbox.patch("esnode._cluster_jobs.recovery.backup_store:BackupStore.latest", lambda *_: None)
+    sandbox.patch("esnode.jobs.cluster.recovery.backup_store:BackupStore.latest", lambda *_: None)
     sandbox.patch(
-        "esnode._cluster_jobs.recovery.backup_store:BackupStore.__iter__", lambda _: iter(())
+        "esnode.jobs.cluster.recovery.backup_store:BackupStore.__iter__", lambda _: iter(())
     )
     type_in(site, "job migrate train --to n2")
     site.wait(10)

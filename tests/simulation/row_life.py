@@ -15,11 +15,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from esnode.power.stats import count_power
-from esnode.schedulers.health import NodeHealth
-from esnode.schedulers.model import Headroom
-from simulations.life._draws import limit_watts, wall_watts
+from esnode.control.schedulers.health import NodeHealth
+from esnode.control.schedulers.model import Headroom
+from esnode.power.node.stats import count_power
 from simulations.life.cluster import Cluster, Outcome
+from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.server import Server
 

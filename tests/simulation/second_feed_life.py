@@ -13,17 +13,17 @@ import traceback
 from pathlib import Path
 from statistics import fmean
 
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
 from esnode.power.site.file import declared_racks, load_site
-from esnode.sdk._base.session import Session
-from esnode.sdk._power.reconciler import Reconciler
-from simulations._phasors.currents import breaker_amperes
-from simulations._phasors.wiring import WYE, Busway, Site
-from simulations.life._draws import limit_watts, wall_watts
-from simulations.life._feeds import wire
+from esnode.sdk.base.session import Session
+from esnode.sdk.power.reconciler import Reconciler
 from simulations.life.cluster import ADMIN
+from simulations.life.draws import limit_watts, wall_watts
+from simulations.life.feeds import wire
+from simulations.phasors.currents import breaker_amperes
+from simulations.phasors.wiring import WYE, Busway, Site
 from tests.simulation.cords_life import CordedRacks, feed, server
 from tests.simulation.wired_feed_life import mean_speed
 

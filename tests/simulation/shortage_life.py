@@ -12,11 +12,11 @@ import traceback
 from pathlib import Path
 from statistics import fmean
 
-from cluster.rack.migration import policy
-from esnode._cluster_jobs.evacuation import power_gain
+from cluster.migration import policy
 from esnode.cli.demo.gain import _work
-from simulations.life._defect_operations import stall_driver
+from esnode.jobs.cluster.evacuation import power_gain
 from simulations.life.cluster import Cluster
+from simulations.life.defect_operations import stall_driver
 from simulations.life.server import Server
 from tests.simulation.row_life import SEED, Row
 

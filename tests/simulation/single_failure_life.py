@@ -21,16 +21,16 @@ from cluster.base.structs import replace
 from esnode.drivers.base import DeviceFault
 from esnode.drivers.simulated.machine import HANG, LOST, METER_LOST, FaultInjected
 from esnode.drivers.simulated.physics import chassis_power_watts, operate, performance_ratio
-from esnode.power._departure import Stop
-from simulations._phasors.currents import breaker_amperes
-from simulations._phasors.peaks import BreakerPeaks
-from simulations._phasors.wiring import DELTA, Bank, Busway, Feed, Site
-from simulations.life._draws import wall_watts
-from simulations.life._feeds import wire
+from esnode.power.node.departure import Stop
 from simulations.life.cluster import Cluster
+from simulations.life.draws import wall_watts
+from simulations.life.feeds import wire
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.sandbox import patch
+from simulations.phasors.currents import breaker_amperes
+from simulations.phasors.peaks import BreakerPeaks
+from simulations.phasors.wiring import DELTA, Bank, Busway, Feed, Site
 from tests.simulation.cords_life import CONTINUOUS_RATIO, CordedRacks, server
 from tests.simulation.row_life import SEED
 

@@ -16,18 +16,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.rack.meter import MeterReport, MeterState
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from cluster.power.meter import MeterReport, MeterState
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.site.file import declared_racks, load_site
-from esnode.sdk._base.errors import Unreachable
-from esnode.sdk._base.plan import apply
-from esnode.sdk._base.session import Session
-from esnode.sdk._power.reconciler import Reconciler
-from esnode.sdk._power.site import plan_site
-from simulations.life._draws import limit_watts, wall_watts
+from esnode.sdk.base.errors import Unreachable
+from esnode.sdk.base.plan import apply
+from esnode.sdk.base.session import Session
+from esnode.sdk.power.reconciler import Reconciler
+from esnode.sdk.power.site import plan_site
 from simulations.life.cluster import ADMIN, Cluster
+from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.sandbox import patch
 from tests.simulation.row_life import SEED, Row

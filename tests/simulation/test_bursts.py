@@ -7,9 +7,9 @@ from statistics import fmean
 import pytest
 
 from esnode.drivers.simulated.sensors import parse_sensors
-from esnode.power._wiring.ratings import Rating
-from simulations.power._trace_pdu import set_meters
+from esnode.power.wiring.ratings import Rating
 from simulations.power.trace_node import TraceNode
+from simulations.power.trace_pdu import set_meters
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand_score
 from tests.benchmarks import second_feed

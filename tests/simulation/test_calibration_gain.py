@@ -8,7 +8,7 @@ import json
 import pytest
 
 from tests.simulation.calibration_gain_life import LOADS, SERVERS
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 
 CAPPED_ERROR_POINTS = 6
 """A capped record hides the demand, so its gain has no range. It was at most 5 points off."""

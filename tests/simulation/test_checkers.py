@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.gossip.effects import MemberChanged, Send
 from cluster.gossip.messages import Address, StatementKind, Version

@@ -16,7 +16,7 @@ from esnode.drivers.simulated.demand_traces import (
     write_demand_trace,
 )
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.power.measure.demand._hold import START_SECONDS
+from esnode.power.measure.demand.hold import START_SECONDS
 from simulations import replay
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack, node_watts

@@ -10,7 +10,7 @@ import pytest
 
 from esnode.control.audit import verify
 from esnode.control.guardrails.types import THERMAL
-from tests.support.harness.cooling_bench import MOVABLE, CoolingBench
+from tests.support.harness.control.cooling_bench import MOVABLE, CoolingBench
 from tests.support.harness.slow_cases import seeds
 
 CHANGES_PER_HOUR_MAX = 100

@@ -6,10 +6,10 @@ import random
 
 import pytest
 
-from cluster.rack._feeds import FeedWatch, newest_readings
-from cluster.rack.meter import MeterReport, MeterState
-from simulations.life._feeds import LOSS_RATIO, NAMES, TIMEOUT_SECONDS, Feeds
-from tests.support.harness.forked_commands import run_life
+from cluster.power.feeds import FeedWatch, newest_readings
+from cluster.power.meter import MeterReport, MeterState
+from simulations.life.feeds import LOSS_RATIO, NAMES, TIMEOUT_SECONDS, Feeds
+from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 

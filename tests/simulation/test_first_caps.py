@@ -7,8 +7,8 @@ from statistics import fmean
 
 import pytest
 
-from cluster.rack.ledger.messages import AccountUpdate
-from cluster.rack.units import FIRST_EPOCH
+from cluster.power.ledger.messages import AccountUpdate
+from cluster.power.units import FIRST_EPOCH
 from esnode.drivers.simulated.sensors import parse_sensors
 from simulations.power.node import RowGossip
 from simulations.power.trace_rack import TraceRack

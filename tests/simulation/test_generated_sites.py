@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.base.structs import replace
-from esnode.power._wiring import busway, electrical, ledgers
+from esnode.power.wiring import busway, electrical, ledgers
 from tests.benchmarks.breakers.caps import Room, best_caps
 from tests.benchmarks.breakers.measures import ROUNDING_RATIO, binding_ratios, even_racks, measure
 

@@ -18,7 +18,7 @@ from simulations.__main__ import main
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS, Operation
 from simulations.life.steps import _due_steps, _opening_steps, draw_steps
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import seeds, slow_cases
 
 # The seed decides which servers there are.

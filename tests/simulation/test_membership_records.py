@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from cluster.base._members import MemberState
 from cluster.base.errors import Malformed
+from cluster.base.members import MemberState
 from cluster.identity.admission import SignedAdmission
 from cluster.identity.keyring import Ed25519Signer
 from cluster.identity.operator_records import NodeApproved, NodeRemoved, NodeRevoked

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 

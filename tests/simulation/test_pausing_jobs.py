@@ -13,7 +13,7 @@ from esnode.drivers.simulated.sensors import parse_sensors
 from simulations import replay
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand, demand_score
-from simulations.replay._generated_demand import generate_demand
+from simulations.replay.generated_demand import generate_demand
 from tests.support.builders.demand_traces import GPUS, budget_for, trace_of
 
 SENSORS = parse_sensors("realistic,gpu-mean=1,flicker=0.1")

@@ -2,10 +2,10 @@
 
 import pytest
 
-from esnode.workloads.scheduler.preemption import PreemptionPolicy
-from esnode.workloads.scheduler.queueing import AGED_PRIORITY_MAX, AGEING_SECONDS
-from esnode.workloads.scheduler.request import ResourceRequest
-from tests.support.harness.placing_shifts import STEP_SECONDS, Shift, busy_shift
+from esnode.jobs.placement.rules.preemption import PreemptionPolicy
+from esnode.jobs.placement.rules.queueing import AGED_PRIORITY_MAX, AGEING_SECONDS
+from esnode.jobs.placement.rules.request import ResourceRequest
+from tests.support.harness.jobs.placing_shifts import STEP_SECONDS, Shift, busy_shift
 
 SEEDS = range(4)
 RUN_SECONDS = 1800.0

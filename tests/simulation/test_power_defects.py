@@ -4,8 +4,8 @@ readings.
 
 import pytest
 
-from simulations.power._defects import KINDS, STALL
-from tests.support.harness.demand_racks import STATIC_WATTS, rack_of
+from simulations.power.defects import KINDS, STALL
+from tests.support.harness.power.demand_racks import STATIC_WATTS, rack_of
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -50,7 +50,7 @@ def test_polls_slow_down_until_a_burst(tmp_path):
 
 
 def test_very_slow_driver_gets_static_limits_until_it_recovers(tmp_path, monkeypatch):
-    monkeypatch.setattr("simulations.power._defects._READ_SECONDS", 0.09)
+    monkeypatch.setattr("simulations.power.defects._READ_SECONDS", 0.09)
     rack, node = rack_of(tmp_path, lambda at: [700, 70, 700, 700])
     node.machine.defects.active.add("slow-driver")
     rack.world.run_until(50)
@@ -64,7 +64,7 @@ def test_very_slow_driver_gets_static_limits_until_it_recovers(tmp_path, monkeyp
 
 
 def test_very_slow_driver_keeps_the_gate_open_under_a_steady_load(tmp_path, monkeypatch):
-    monkeypatch.setattr("simulations.power._defects._READ_SECONDS", 0.12)
+    monkeypatch.setattr("simulations.power.defects._READ_SECONDS", 0.12)
     rack, node = rack_of(tmp_path, lambda at: [700] * 4)
     node.machine.defects.active.add("slow-driver")
 
@@ -74,7 +74,7 @@ def test_very_slow_driver_keeps_the_gate_open_under_a_steady_load(tmp_path, monk
 
 
 def test_slow_polls_during_writes_start_the_fallback(tmp_path, monkeypatch):
-    monkeypatch.setattr("simulations.power._defects._READ_SECONDS", 0.16)
+    monkeypatch.setattr("simulations.power.defects._READ_SECONDS", 0.16)
     rack, node = rack_of(tmp_path, lambda at: [700 if at % 6 < 3 else 70, 70, 700, 700])
     node.machine.defects.active.add("slow-driver")
     rack.world.run_until(17)

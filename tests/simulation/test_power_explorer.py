@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.ledger.ledger import Ledger
+from cluster.power.ledger.ledger import Ledger
 from simulations.power.bounded_model import Plan, PlannedTransfer
 from simulations.power.explorer import PLANS, Explorer
 from simulations.power.mutants import EagerLedger, EarlyAckLedger, HastyLedger

@@ -6,13 +6,13 @@ their limits.
 
 import pytest
 
+from esnode.model.readings.limits import EnforcedLimit, LimitRange, LimitRefused, LimitWritten
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter.journal import Journal
 from esnode.power.enforce.setter.setter import PowerSetter
-from esnode.power.plan import _device_states
 from esnode.power.plan import device_limits as devices
+from esnode.power.plan import device_states as _device_states
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim
-from esnode.readings.limits import EnforcedLimit, LimitRange, LimitRefused, LimitWritten
 from simulations.power.gpu_machine import REST_WATTS, GpuDriver, GpuMachine
 from simulations.power.operator import FLOOR_WATTS
 from simulations.power.runner import RunRequest, play

@@ -9,11 +9,11 @@ from itertools import accumulate
 
 import pytest
 
-from cluster.rack.units import PowerDomainId
+from cluster.power.units import PowerDomainId
 from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
-from simulations.power._trace_pdu import TracePdu
 from simulations.power.operator import SimulatedOperator
 from simulations.power.site_operator import Domain, rack_domain
+from simulations.power.trace_pdu import TracePdu
 from simulations.power.trace_rack import TraceRack, TraceSite
 from simulations.replay import demand, demand_score
 from tests.support.builders.demand_traces import GPUS, SHARED, budget_for, trace_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.gossip._log_digest import LogDigest
+from cluster.gossip.log_digest import LogDigest
 from tests.benchmarks.record_spread import catch_up_seconds, syncs_per_node
 
 

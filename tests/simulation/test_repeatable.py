@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 from simulations import faults
 from simulations.checkers import MembershipChecker
 from simulations.fleet import Fleet

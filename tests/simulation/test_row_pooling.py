@@ -6,8 +6,8 @@ import pytest
 
 from cluster.base.structs import replace
 from cluster.identity.limit_records import DAY_SECONDS, Period
-from cluster.rack.ledger.rack_report import RackReport
-from cluster.rack.units import PowerDomainId
+from cluster.power.ledger.rack_report import RackReport
+from cluster.power.units import PowerDomainId
 from esnode.drivers.simulated.sensors import parse_sensors
 from simulations.power.operator import rack_limit
 from simulations.power.site_operator import Domain, rack_domain, rack_name

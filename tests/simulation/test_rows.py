@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.rack.units import PowerDomainId
+from cluster.power.units import PowerDomainId
 from esnode.drivers.simulated.demand_traces import read_demand_trace, write_demand_trace
 from simulations import replay
 from simulations.power.machine import MAXIMUM_WATTS
@@ -16,7 +16,7 @@ from simulations.power.nested_site import NestedSite
 from simulations.power.runner import RunRequest, play
 from simulations.power.trace_rack import node_watts
 from tests.support.builders.demand_traces import GPUS, trace_of
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 SITE = PowerDomainId("site:main")

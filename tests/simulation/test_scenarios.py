@@ -5,7 +5,7 @@ With --slow, it uses many seeds and more nodes.
 
 import pytest
 
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 from simulations.report import Report
 from simulations.runner import play
 from simulations.scenarios import SCENARIOS

@@ -11,11 +11,11 @@ from itertools import product
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack.rebalancing import DEADBAND_WATTS_MIN
+from cluster.power.rebalancing import DEADBAND_WATTS_MIN
 from esnode.drivers.simulated.sensors import parse_sensors
-from esnode.readings.app import AppReading
-from esnode.readings.gpu import GpuProcess
-from esnode.readings.snapshot import AppState
+from esnode.model.readings.app import AppReading
+from esnode.model.readings.gpu import GpuProcess
+from esnode.model.readings.snapshot import AppState
 from simulations.power.node import RowGossip
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 
 pytestmark = pytest.mark.xdist_group("shadow-mode")
 

@@ -5,7 +5,7 @@
 import pytest
 
 from tests.benchmarks.single_failures import measure, meets_targets
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 

@@ -5,7 +5,7 @@ It is applied by hand with `esnode power site`, or automatically, as the Helm ch
 
 import pytest
 
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 SLOW = slow_cases(["move", "upgrade", "meter", "reset", "replace_row"])

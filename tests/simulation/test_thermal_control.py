@@ -7,7 +7,7 @@ import pytest
 
 from esnode.control.cooling.policy import ThermalSettings
 from esnode.drivers.simulated.machine import FaultInjected
-from tests.support.harness.thermal_bench import ThermalBench, run_disturbances
+from tests.support.harness.control.thermal_bench import ThermalBench, run_disturbances
 
 HELD_SECONDS_MAX = 20.0
 """The longest time for which a GPU may be so hot that it throttles itself.

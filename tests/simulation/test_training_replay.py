@@ -11,13 +11,13 @@ import sys
 import msgspec
 import pytest
 
+from esnode.base.inputs.errors import BadDocument
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.inputs.errors import BadDocument
 from simulations import replay
-from simulations.replay._training import evaluate
-from simulations.replay._training.case import read_case
+from simulations.replay.training import evaluate
+from simulations.replay.training.case import read_case
 from tests.support.builders.training_cases import NODE_BUDGET_WATTS, training_case, training_job
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 BUDGET_WATTS = 2 * NODE_BUDGET_WATTS
 CASES = {

@@ -1,6 +1,6 @@
 """Tests that no job is sent to an agent before 0.11.0. See `unsupported_member_life.py`."""
 
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 
 
 def test_jobs_wait_until_the_member_is_upgraded():

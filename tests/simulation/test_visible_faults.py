@@ -4,7 +4,7 @@ or exit codes.
 
 import pytest
 
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 
 
 @pytest.mark.slow

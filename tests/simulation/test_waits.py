@@ -3,7 +3,7 @@
 import pytest
 
 from tests.simulation.wait_life import SCENARIOS
-from tests.support.harness.forked_commands import run_life
+from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 QUICK, *OTHERS = (scenario.__name__ for scenario in SCENARIOS)

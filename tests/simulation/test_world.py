@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import Address
 from simulations import faults
@@ -13,7 +13,7 @@ from simulations.network import CUT, Link, Network
 from simulations.node import SOCKET_BUFFER_COUNT, Clock
 from simulations.observations import AllSee, changes_to, view_of
 from simulations.world import World
-from tests.support.harness.gossip_stories import joined
+from tests.support.harness.cluster.gossip_stories import joined
 
 HERE, THERE = Address("10.0.0.1:1"), Address("10.0.0.2:1")
 

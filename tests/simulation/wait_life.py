@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
+from esnode.base.clock import monotonic_seconds
 from esnode.client import socket_endpoint
-from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk import Agent, InvalidRequest, Operator, TimedOut
-from esnode.sdk._work.wait_selection import select_for_wait
-from esnode.sdk._work.waiting import JobWatch, ended_jobs
+from esnode.sdk.jobs.wait_selection import select_for_wait
+from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
 from simulations.life import operations
 from simulations.life.cluster import Cluster
 

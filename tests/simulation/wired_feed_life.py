@@ -17,8 +17,8 @@ from statistics import fmean
 
 from cluster.base.structs import replace
 from esnode.drivers.simulated.physics import operate
-from esnode.readings._speed_curves import DEFAULT
-from esnode.readings.interpolation import interpolate
+from esnode.model.interpolation import interpolate
+from esnode.model.speed_curves import DEFAULT
 from simulations.life.hardware import MODEL
 from tests.simulation.single_failure_life import BusyRack, site_lines
 

@@ -13,16 +13,16 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.physics import chassis_power_watts
-from esnode.power.capacity.model import SPEED_CURVE
+from esnode.model.interpolation import interpolate
+from esnode.power.forecast.model import SPEED_CURVE
 from esnode.power.site.file import declared_racks, load_site
-from esnode.readings.interpolation import interpolate
-from esnode.sdk._base.session import Session
-from esnode.sdk._power.reconciler import Reconciler
-from simulations.life._draws import limit_watts, wall_watts
+from esnode.sdk.base.session import Session
+from esnode.sdk.power.reconciler import Reconciler
 from simulations.life.cluster import ADMIN, Cluster
+from simulations.life.draws import limit_watts, wall_watts
 from tests.simulation.row_life import SEED
 from tests.simulation.site_life import Site
 

@@ -16,8 +16,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from tests.support.harness.agents import AgentProcess, NotInTime, running_agent, wait_until
-from tests.support.harness.job_agents import end_all, folder_of, jobs, submit
+from tests.support.harness.agent.agents import AgentProcess, NotInTime, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import end_all, folder_of, jobs, submit
 
 FLAGS = ("--hardware=simulated:h100x8", "--control-settle=1s")
 COUNT = 8

@@ -6,13 +6,13 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import AgentRefused, AgentUnreachable, request_document, socket_endpoint
 from esnode.drivers.simulated.machine import Load, LoadSet, Machine
 from esnode.drivers.simulated.store import Store, StoreFailed
 from tests.soak import disks
-from tests.support.harness.agents import started_agent
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import started_agent
+from tests.support.harness.power.power_racks import PowerRack
 
 FLAGS = ("--scrape-interval=1s", "--enable-app=false")
 

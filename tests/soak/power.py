@@ -20,12 +20,12 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from esnode.readings._power_states import ENFORCED_SLOTS
+from esnode.model.power_states import ENFORCED_SLOTS
 from tests.soak import disks
 from tests.soak.faults import BACKUP, FULL, WEIGHTS, Faults
 from tests.soak.machines import SoakRack
 from tests.soak.shifts import Shifts
-from tests.support.harness.power_racks import boottime_seconds
+from tests.support.harness.power.power_racks import boottime_seconds
 
 MOUNTED, NO_DISKS = "ESNODE_SOAK_MOUNTED", "ESNODE_SOAK_NO_DISKS"
 """Environment variables: whether this process has a private mount namespace, or else why not."""

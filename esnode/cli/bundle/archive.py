@@ -16,6 +16,7 @@ import msgspec
 
 from cluster.base import system
 from esnode import __version__
+from esnode.base.clock import unix_seconds
 from esnode.cli.bundle.raw_sources import read_raw_sources
 from esnode.cli.bundle.redaction import Redactor
 from esnode.client import (
@@ -29,8 +30,7 @@ from esnode.client import (
 from esnode.config import KEYS, Config
 from esnode.config.meters import parse_meters
 from esnode.config.values import MASK
-from esnode.readings.sample import Reading
-from esnode.runtime.clock import unix_seconds
+from esnode.model.readings.sample import Reading
 
 # The allowed parts of the collectors' readings, of the agent's status, and of a meter's settings.
 HARDWARE_READINGS = (

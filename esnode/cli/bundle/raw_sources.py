@@ -12,12 +12,12 @@ from functools import partial
 from pathlib import Path
 
 from cluster.base import system
+from esnode.base.clock import monotonic_seconds
 from esnode.config import Config
 from esnode.drivers.calls import DeviceCalls
 from esnode.drivers.ipmi import DCMI_COMMAND, SENSORS_COMMAND, ProcessOutcome, ProcessRunner
 from esnode.drivers.ipmi_supplies import SUPPLIES_COMMAND
-from esnode.runtime.clock import monotonic_seconds
-from esnode.telemetry.collectors._sensor_records import DUMP_DEADLINES, SensorRecords
+from esnode.telemetry.collectors.sensor_records import DUMP_DEADLINES, SensorRecords
 
 Source = Callable[[], object]
 

@@ -24,13 +24,13 @@ from esnode.cli.shared.options import (
     with_yes,
 )
 from esnode.cli.shared.plans import ProgressPrinter, apply_plan, print_result
-from esnode.sdk._base.session import Session
+from esnode.sdk.base.session import Session
 
 if TYPE_CHECKING:
     from cluster.identity.credentials import OperatorCredentials
     from esnode.client import AgentEndpoint
-    from esnode.sdk._base.plan import RecordPlan
-    from esnode.sdk._membership.admission import NodePlan
+    from esnode.sdk.base.plan import RecordPlan
+    from esnode.sdk.cluster.admission import NodePlan
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -104,7 +104,7 @@ def approve(
     esnode cluster approve gpu-17
     esnode cluster approve 92f6b536450003e0529e37d86d9e69a6 --invite 1ac2817b7b6112c8
     """
-    from esnode.sdk._membership.admission import plan_approval
+    from esnode.sdk.cluster.admission import plan_approval
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     apply_plan(session, plan_approval(session, node, invite), as_json=as_json)
@@ -145,7 +145,7 @@ def revoke(
     esnode cluster revoke gpu-09 --note stolen
     esnode cluster revoke --certificate 1ac2817b7b6112c8 --note "token in a chat"
     """
-    from esnode.sdk._membership.admission import (
+    from esnode.sdk.cluster.admission import (
         node_label,
         plan_certificate_revocation,
         plan_node_revocation,

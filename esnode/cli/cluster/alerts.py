@@ -9,22 +9,22 @@ from functools import partial
 
 import click
 
-from cluster.rack.conditions import Severity
-from esnode._fetch import fetch
-from esnode.cli.cluster._alert_test import send_test_alert
+from cluster.status.conditions import Severity
+from esnode.base.inputs.ranges import range_list
+from esnode.cli.cluster.alert_test import send_test_alert
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED, wants_color
 from esnode.cli.shared.options import control_endpoint, exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.client import _problems_query
-from esnode.display._alert_advice import ignore_prompt
-from esnode.display._folding import RUNS_MAX, TROUBLED_MAX, generic
-from esnode.display.alerts import alert_place, alert_text
-from esnode.display.cluster_text import Painter, cell_text, colored, plain, short_duration
-from esnode.inputs._ranges import range_list
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings.schemas.cluster import Alert
-from esnode.sdk._alerts import read_alerts
-from esnode.sdk._base.errors import parsing_response
+from esnode.client.routes import fetch
+from esnode.model.documents.cluster import Alert
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.sdk.alerts import read_alerts
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.alert_advice import ignore_prompt
+from esnode.views.text.alerts import alert_place, alert_text
+from esnode.views.text.cluster_text import Painter, cell_text, colored, plain, short_duration
+from esnode.views.text.folding import RUNS_MAX, TROUBLED_MAX, generic
 
 _SEVERITIES = [severity.value for severity in Severity]
 _NAMES_MAX = 3

@@ -17,7 +17,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.remote import require_local_option
 from esnode.cli.shared.text import echo
-from esnode.sdk._membership.enrolment import has_identity, invited_rack, save_stopped_node
+from esnode.sdk.cluster.enrolment import has_identity, invited_rack, save_stopped_node
 
 
 @click.command("auto-join")
@@ -42,7 +42,7 @@ def auto_join(ctx: click.Context, invites: Path, rack_label: str) -> None:
     \b
     esnode cluster auto-join --invites /etc/esnode-invites
     """
-    from esnode.kubernetes.invites import secret_files, select_invite
+    from esnode.control.schedulers.kubernetes.invites import secret_files, select_invite
 
     require_local_option(ctx, "writes the node's files")
     # Checked first, so that a member can restore its cap without the API server.
@@ -65,8 +65,8 @@ def auto_join(ctx: click.Context, invites: Path, rack_label: str) -> None:
 def _read_node(ctx: click.Context) -> dict[str, Any]:
     import trio
 
-    from esnode.kubernetes.client import KubernetesClient, KubernetesError
-    from esnode.kubernetes.settings import kubernetes_settings
+    from esnode.control.schedulers.kubernetes.client import KubernetesClient, KubernetesError
+    from esnode.control.schedulers.kubernetes.settings import kubernetes_settings
 
     settings = kubernetes_settings(config_or_exit(ctx).config, os.environ)
     if settings is None:

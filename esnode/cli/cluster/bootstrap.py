@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from cluster.base._members import RESPONDING_STATES
+from cluster.base.members import RESPONDING_STATES
 from esnode.cli.cluster.enrolment import _warn_of_settings, default_node_name, request_join
-from esnode.cli.shared._fips import require_cluster_hash
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
+from esnode.cli.shared.fips import require_cluster_hash
 from esnode.cli.shared.linux_only import require_linux
 from esnode.cli.shared.options import (
     _locked_identity_folder,
@@ -37,10 +37,10 @@ from esnode.cli.shared.options import (
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo
-from esnode.readings.schemas._membership import JoinResult
-from esnode.sdk._base.errors import EsnodeError, parsing_response
-from esnode.sdk._base.keys import require_authority
-from esnode.sdk._membership.enrolment import check_no_node, save_stopped_node
+from esnode.model.documents.membership import JoinResult
+from esnode.sdk.base.errors import EsnodeError, parsing_response
+from esnode.sdk.base.keys import require_authority
+from esnode.sdk.cluster.enrolment import check_no_node, save_stopped_node
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -92,7 +92,7 @@ def init(
     """
     from cluster.base.files import authority_folder
     from cluster.base.ids import parse_cluster_name, parse_rack
-    from esnode.sdk._membership.authority import create_cluster_keys
+    from esnode.sdk.cluster.authority import create_cluster_keys
 
     if not keys_only:
         require_cluster_hash(ctx)
@@ -146,9 +146,9 @@ def _enrol_first_node(
     """Enrol the first node. Delete the new key directory `new_folder` if that certainly failed."""
     from cluster.base.errors import PeerFault
     from cluster.base.files import CredentialsError
+    from esnode.base.state_dir import StateUnusable
     from esnode.client import AgentForbids, AgentRefused, AgentStopped, AgentUnreachable
-    from esnode.runtime.state_dir import StateUnusable
-    from esnode.sdk._membership.authority import create_invite
+    from esnode.sdk.cluster.authority import create_invite
 
     token = create_invite(keys, rack, ttl_seconds=FOUNDING_TTL_SECONDS, uses=1, may_found=True)
     try:
@@ -277,11 +277,11 @@ def invite(
     """
     from cluster.base.ids import parse_name_prefix, parse_rack
     from cluster.identity.tokens import format_token, parse_seed
-    from esnode.cli._setup_checks import invite_problems, warn
-    from esnode.config._cluster_port import with_cluster_port
+    from esnode.base.inputs.errors import BadValue
+    from esnode.cli.setup_checks import invite_problems, warn
+    from esnode.config.cluster_port import with_cluster_port
     from esnode.config.values import parse_duration_seconds
-    from esnode.inputs.errors import BadValue
-    from esnode.sdk._membership.authority import create_invite
+    from esnode.sdk.cluster.authority import create_invite
 
     try:
         ttl_seconds = int(parse_duration_seconds(ttl))
@@ -331,9 +331,9 @@ def _members(
     """Return the addresses of live members, the local agent's first, and the names of all racks."""
     from cluster.base.errors import Malformed
     from cluster.identity.tokens import parse_seed
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused, AgentUnreachable
-    from esnode.readings._routes.cluster import CLUSTER_STATUS
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import CLUSTER_STATUS
 
     hint = "pass the agent's --state-dir, or a member's address with --seed HOST:PORT"
     endpoint = query_endpoint(ctx)
@@ -371,7 +371,7 @@ def _invite_summary(
     uses: int | None,
     prefix: str,
 ) -> str:
-    from esnode.sdk._membership.authority import invite_serial
+    from esnode.sdk.cluster.authority import invite_serial
 
     serial = invite_serial(token)
     count = "any number of machines"

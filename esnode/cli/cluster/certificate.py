@@ -17,9 +17,9 @@ from esnode.cli.shared.options import (
     with_operator_folder,
 )
 from esnode.cli.shared.text import echo
-from esnode.display.cluster_text import utc_time
-from esnode.display.text import labelled
-from esnode.sdk._membership.enrolment import chain_pem, load_identity
+from esnode.sdk.cluster.enrolment import chain_pem, load_identity
+from esnode.views.text.cluster_text import utc_time
+from esnode.views.text.text import labelled
 
 if TYPE_CHECKING:
     from cluster.identity.certificates import ParsedCertificate

@@ -3,10 +3,10 @@
 import time
 from collections.abc import Callable
 
+from esnode.base.clock import monotonic_seconds
 from esnode.cli.shared.options import note
-from esnode.readings.codes import WarningCode
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.codes import WarningCode
+from esnode.model.documents.cluster import ClusterStatus
 
 WAIT_SECONDS = 20.0
 """After 15 s, the agent lists a member that has not answered as failed."""

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 import click
 
+from esnode.base.inputs.ranges import expand_names
 from esnode.cli.cluster.admission import with_signing_options
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import control_endpoint, exits_on_error
 from esnode.cli.shared.plans import apply_plan, open_operator
-from esnode.inputs._ranges import expand_names
 
 FOLLOW_SECONDS = 1.0
 

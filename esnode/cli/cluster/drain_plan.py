@@ -5,19 +5,19 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from cluster.base._members import DEPARTED_STATES, DOWN_STATES
-from esnode._fetch import fetch
+from cluster.base.members import DEPARTED_STATES, DOWN_STATES
+from esnode.base.inputs.ranges import expand_names
 from esnode.cli.cluster.discovery import read_all_members
 from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.text import echo, fitted
 from esnode.client import AgentEndpoint, AgentRefused
-from esnode.display.text import one_line
-from esnode.inputs._ranges import expand_names
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.migration import DRAIN_PLAN
-from esnode.readings.schemas._migrations import NodeDrainPreview
-from esnode.readings.schemas.cluster import MemberStatus
-from esnode.sdk._work.drains import fetch_node_jobs, stopped_job_lines, stopped_jobs
+from esnode.client.routes import fetch
+from esnode.model.documents.cluster import MemberStatus
+from esnode.model.documents.migrations import NodeDrainPreview
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.model.routes.migration import DRAIN_PLAN
+from esnode.sdk.jobs.drains import fetch_node_jobs, stopped_job_lines, stopped_jobs
+from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -9,7 +9,7 @@ import click
 from esnode.cli.shared.context import EXIT_USAGE, client_config, fail
 from esnode.cli.shared.options import state_folder
 from esnode.cli.shared.remote import is_remote
-from esnode.readings.schemas._membership import JoinResult
+from esnode.model.documents.membership import JoinResult
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeName
@@ -59,8 +59,8 @@ def request_join(endpoint: "AgentEndpoint", token: "InviteToken", name: "NodeNam
         AgentUnreachable, AgentRefused: the join was not confirmed.
     """
     from cluster.identity.tokens import format_token
-    from esnode._fetch import fetch
-    from esnode.readings._routes.cluster import JOIN
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import JOIN
 
     return fetch(
         endpoint,
@@ -72,8 +72,8 @@ def request_join(endpoint: "AgentEndpoint", token: "InviteToken", name: "NodeNam
 
 def request_rejoin(endpoint: "AgentEndpoint") -> JoinResult:
     """Ask the running agent to rejoin with its stored identity. Raises as `request_join` does."""
-    from esnode._fetch import fetch
-    from esnode.readings._routes.cluster import REJOIN
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import REJOIN
 
     return fetch(endpoint, REJOIN, timeout_seconds=REQUEST_TIMEOUT_SECONDS)
 
@@ -82,7 +82,7 @@ def _warn_of_settings(
     ctx: click.Context, rack: str, seeds: Sequence[str] = (), *, is_running: bool
 ) -> None:
     """Warn of what would keep this machine from working as the member that it has become."""
-    from esnode.cli._setup_checks import member_problems, stopped_agent_problems, warn
+    from esnode.cli.setup_checks import member_problems, stopped_agent_problems, warn
 
     if is_remote(ctx):
         return

@@ -12,17 +12,17 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_col
 from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import is_since, parse_since
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.display.cluster_text import Painter, cell_text, colored, cut, figure, plain
-from esnode.display.event_filter import EVENT_TYPES, MigrationFolder, event_type
-from esnode.display.events import what_and_why
-from esnode.display.text import table_row
-from esnode.readings._routes.cluster import CLUSTER_EVENTS, TIMELINE
-from esnode.readings.schemas.events import ClusterEvent, ClusterEventList
-from esnode.sdk._base.errors import parsing_response
+from esnode.model.documents.events import ClusterEvent, ClusterEventList
+from esnode.model.routes.cluster import CLUSTER_EVENTS, TIMELINE
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.cluster_text import Painter, cell_text, colored, cut, figure, plain
+from esnode.views.text.event_filter import EVENT_TYPES, MigrationFolder, event_type
+from esnode.views.text.events import what_and_why
+from esnode.views.text.text import table_row
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint, ServerSentEvent
-    from esnode.readings._routes.route import Query
+    from esnode.model.routes.route import Query
 
 PATH = "/v1/cluster/events"
 TIMELINE_SECONDS = 30.0
@@ -85,7 +85,7 @@ def events(
     esnode cluster events --follow
     esnode cluster events --follow --json --since 41
     """
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     after = None
     start = None
@@ -212,8 +212,8 @@ def _fetch_timeline(
     endpoint: "AgentEndpoint", start: float | None, node: str | None, job: str | None
 ) -> ClusterEventList:
     """Fetch the stored events of all nodes."""
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused
+    from esnode.client.routes import fetch
 
     query: Query = {"since": start or 0, "node": node or "", "job": job or ""}
     try:

@@ -6,13 +6,13 @@ import click
 
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.cluster.drain import FOLLOW_SECONDS
-from esnode.cli.shared._durations import seconds_of
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 
 if TYPE_CHECKING:
-    from esnode.sdk._curtailment.freeze import FreezePlan
-    from esnode.sdk._operator import Operator
+    from esnode.sdk.curtailment.freeze import FreezePlan
+    from esnode.sdk.operator import Operator
 
 _with_rack = click.option(
     "--rack",

@@ -10,13 +10,13 @@ state.
 import difflib
 from collections.abc import Sequence
 
-from cluster.base._members import PRESUMED_UP_STATES, UNHEALTHY_STATES
+from cluster.base.members import PRESUMED_UP_STATES, UNHEALTHY_STATES
 from esnode.cli.cluster.discovery import is_discovering
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED
-from esnode.display.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
-from esnode.display.filter import BadExpression
-from esnode.readings.codes import warning_meanings
-from esnode.readings.schemas.cluster import ClusterStatus, MemberStatus, RackStatus
+from esnode.model.codes import warning_meanings
+from esnode.model.documents.cluster import ClusterStatus, MemberStatus, RackStatus
+from esnode.views.text.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
+from esnode.views.text.filter import BadExpression
 
 NONE = "none"
 _OTHERS = ("overcap", "stale", "gpus", "views", "warning", "critical")

@@ -9,6 +9,9 @@ import sys
 
 import click
 
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.files import read_file
+from esnode.base.inputs.ranges import expand_names
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
@@ -19,11 +22,8 @@ from esnode.cli.shared.options import (
     with_operator_folder,
 )
 from esnode.cli.shared.text import echo
-from esnode.display.cluster_text import utc_time
-from esnode.inputs._ranges import expand_names
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.files import read_file
-from esnode.sdk._base.keys import require_authority
+from esnode.sdk.base.keys import require_authority
+from esnode.views.text.cluster_text import utc_time
 
 _TEXT_BYTES_MAX = 16_384
 
@@ -60,7 +60,7 @@ def make(
     esnode cluster issuer make --rack r01 --rack r02 > issuer.pem
     """
     from cluster.base.ids import parse_rack
-    from esnode.sdk._membership.authority import create_issuer
+    from esnode.sdk.cluster.authority import create_issuer
 
     path, credentials = load_operator_folder(operator_dir, cluster_name)
     authority = require_authority(path, credentials, "it is required to create an issuer")
@@ -86,8 +86,8 @@ def install(ctx: click.Context, file: str, as_json: bool) -> None:
     \b
     esnode cluster issuer install issuer.pem
     """
-    from esnode._fetch import fetch
-    from esnode.readings._routes.cluster import INSTALL_ISSUER
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import INSTALL_ISSUER
 
     if file == "-" and sys.stdin.isatty():
         fail("give the FILE that `esnode cluster issuer make` printed", code=EXIT_USAGE)

@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.files import read_file
 from esnode.cli.cluster.enrolment import (
     REQUEST_TIMEOUT_SECONDS,
     _warn_of_settings,
@@ -13,8 +15,8 @@ from esnode.cli.cluster.enrolment import (
     request_join,
     request_rejoin,
 )
-from esnode.cli.shared._fips import require_cluster_hash
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.fips import require_cluster_hash
 from esnode.cli.shared.options import (
     _locked_identity_folder,
     as_owner_of,
@@ -30,10 +32,8 @@ from esnode.cli.shared.options import (
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.slot_advice import fetch_slot_hint
 from esnode.cli.shared.text import echo
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.files import read_file
-from esnode.readings.schemas._membership import JoinResult, RenewalResult
-from esnode.sdk._membership.enrolment import (
+from esnode.model.documents.membership import JoinResult, RenewalResult
+from esnode.sdk.cluster.enrolment import (
     approval_hint,
     previous_name,
     renew_stopped_node,
@@ -197,9 +197,9 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
     esnode cluster leave
     esnode cluster leave --yes
     """
-    from esnode._fetch import fetch
     from esnode.client import AgentStopped
-    from esnode.readings._routes.cluster import LEAVE
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import LEAVE
 
     endpoint = control_endpoint(ctx)
     confirm("Take this machine out of its cluster?", is_sure=is_sure)
@@ -240,9 +240,9 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
     esnode cluster invite --rack r01 --uses 1 | ssh gpu-02 sudo esnode cluster renew
     """
     from cluster.identity.tokens import format_token, parse_token
-    from esnode._fetch import fetch
     from esnode.client import AgentStopped
-    from esnode.readings._routes.cluster import RENEW_CERTIFICATE
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import RENEW_CERTIFICATE
 
     text = _read_token(token, token_file)
     invite = None if text is None else parse_token(text)

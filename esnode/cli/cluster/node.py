@@ -4,9 +4,10 @@ In the node's row, each measurement is a dictionary with a `value`, its `source`
 `is_asked` marks the node whose agent answered the request.
 """
 
-from cluster.base._members import RESPONDING_STATES
-from cluster.rack.conditions import ConditionDocument
-from esnode.display.cluster_text import (
+from cluster.base.members import RESPONDING_STATES
+from cluster.status.conditions import ConditionDocument
+from esnode.model.documents.cluster import MemberStatus
+from esnode.views.text.cluster_text import (
     Painter,
     Units,
     cell_text,
@@ -20,8 +21,7 @@ from esnode.display.cluster_text import (
     quantity,
     short_duration,
 )
-from esnode.display.text import UNKNOWN, labelled
-from esnode.readings.schemas.cluster import MemberStatus
+from esnode.views.text.text import UNKNOWN, labelled
 
 
 def render_node(node: MemberStatus, *, units: Units, paint: Painter) -> str:

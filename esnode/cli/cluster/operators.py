@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
     confirm,
@@ -25,9 +25,9 @@ from esnode.cli.shared.options import (
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo
-from esnode.display.cluster_text import cell_text, utc_time
-from esnode.display.text import table
-from esnode.sdk._base.errors import parsing_response
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.cluster_text import cell_text, utc_time
+from esnode.views.text.text import table
 
 _TTL_SECONDS_MAX = 20 * 365 * 86_400
 
@@ -88,7 +88,7 @@ def add(
     esnode cluster operator add ada --to /media/stick/ada
     esnode cluster operator add ups --role curtail --rack r01 --ttl 90d
     """
-    from esnode.sdk._membership.operators import create_operator, parse_permissions
+    from esnode.sdk.cluster.operators import create_operator, parse_permissions
 
     permissions = parse_permissions(role, racks)
     ttl_seconds = None if ttl is None else int(min(seconds_of("--ttl", ttl), _TTL_SECONDS_MAX))
@@ -134,7 +134,7 @@ def remove_operator(
     \b
     esnode cluster operator remove ada --note "left the company"
     """
-    from esnode.sdk._membership.operators import plan_operator_removal
+    from esnode.sdk.cluster.operators import plan_operator_removal
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     plan = plan_operator_removal(session, name, reason, keeps_limits=keeps_limits)
@@ -228,8 +228,8 @@ def log(ctx: click.Context, as_json: bool) -> None:
     esnode cluster log
     esnode cluster log --json --agent http://gpu-07:9100
     """
-    from esnode._fetch import fetch
-    from esnode.readings._routes.cluster import OPERATOR_LOG
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import OPERATOR_LOG
 
     endpoint = query_endpoint(ctx)
     document = fetch(endpoint, OPERATOR_LOG)

@@ -9,21 +9,21 @@ import click
 
 from esnode.cli.cluster.screen import StatusOptions, _verdicts, selected_rows, table_of, warnings
 from esnode.cli.cluster.status import parse_status_options
-from esnode.cli.shared._table_options import usage_errors
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import exits_on_error, query_endpoint
+from esnode.cli.shared.table_options import usage_errors
 from esnode.cli.shared.text import echo, terminal_width
-from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS
-from esnode.readings.schemas._membership import RackDetail
-from esnode.sdk._base.errors import parsing_response
+from esnode.model.documents.membership import RackDetail
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS
 
 
 @exits_on_error
 def show_rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> None:
     """Print any rack of the cluster and its nodes. Exit with 1 if the rack is not ok."""
     from cluster.base.ids import parse_rack
-    from esnode._fetch import fetch
-    from esnode.readings._routes.cluster import RACK_STATUS
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import RACK_STATUS
 
     with usage_errors():
         options = parse_status_options(ctx, "nodes", **looks)

@@ -16,20 +16,17 @@ from collections.abc import Sequence
 from dataclasses import field
 from typing import Any, cast
 
-from cluster.base._members import ALL_STATES, RESPONDING_STATES, SILENT_STATES
+from cluster.base.members import ALL_STATES, RESPONDING_STATES, SILENT_STATES
 from cluster.base.structs import dataclass
-from esnode.display._draw import draw_mark
-from esnode.display._folding import (
-    ROWS_MAX,
-    TROUBLED_MAX,
-    folded_warnings,
-    names_line,
-    summaries_note,
+from esnode.model.documents.cluster import (
+    ClusterStatus,
+    ClusterSummary,
+    ClusterWarning,
+    RackStatus,
+    SiteRow,
 )
-from esnode.display._free_gpus import counts_text, is_partial_sum
-from esnode.display._rows import RowT
-from esnode.display._verdict import protection_counts, verdict_lines, work_lines, worst_work
-from esnode.display.cluster_text import (
+from esnode.model.documents.verdict import RackVerdict
+from esnode.views.text.cluster_text import (
     _partial_count,
     cell_text,
     count,
@@ -41,21 +38,24 @@ from esnode.display.cluster_text import (
     short_duration,
     whole_figure,
 )
-from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
-from esnode.display.filter import Condition, SortOrder, sort_rows
-from esnode.display.freeze import freeze_line
-from esnode.display.power import _usable_prefix
-from esnode.display.site_tree import _fold_tree, indented_name, notes_of, overview_rows
-from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
-from esnode.display.text import UNKNOWN, at_width, table
-from esnode.readings.schemas._verdict import RackVerdict
-from esnode.readings.schemas.cluster import (
-    ClusterStatus,
-    ClusterSummary,
-    ClusterWarning,
-    RackStatus,
-    SiteRow,
+from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
+from esnode.views.text.draw import draw_mark
+from esnode.views.text.filter import Condition, SortOrder, sort_rows
+from esnode.views.text.folding import (
+    ROWS_MAX,
+    TROUBLED_MAX,
+    folded_warnings,
+    names_line,
+    summaries_note,
 )
+from esnode.views.text.free_gpus import counts_text, is_partial_sum
+from esnode.views.text.freeze import freeze_line
+from esnode.views.text.power import _usable_prefix
+from esnode.views.text.rows import RowT
+from esnode.views.text.site_tree import _fold_tree, indented_name, notes_of, overview_rows
+from esnode.views.text.table import TableStyle, choose_columns, lay_out, with_left_out
+from esnode.views.text.text import UNKNOWN, at_width, table
+from esnode.views.text.verdict import protection_counts, verdict_lines, work_lines, worst_work
 
 _RACKS_SHOWN_MAX = 4
 _INDENT = " " * len(" power  ")

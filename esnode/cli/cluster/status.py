@@ -13,19 +13,19 @@ from esnode.cli.cluster.discovery import read_all_members
 from esnode.cli.cluster.health import exit_code, parse_conditions
 from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, selected_rows
-from esnode.cli.shared._durations import seconds_of
-from esnode.cli.shared._table_options import usage_errors, with_table_options
 from esnode.cli.shared.context import wants_color
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.options import exits_on_error, query_endpoint
+from esnode.cli.shared.table_options import usage_errors, with_table_options
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.cli.watch import refresh
-from esnode.display.cluster_text import Units, colored, plain
-from esnode.display.filter import find_column, parse_filter, parse_order
-from esnode.display.table import TableStyle
-from esnode.readings._routes.route import Query
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.sdk._base.errors import parsing_response
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.routes.route import Query
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.cluster_text import Units, colored, plain
+from esnode.views.text.filter import find_column, parse_filter, parse_order
+from esnode.views.text.table import TableStyle
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -197,8 +197,8 @@ def _read(
     endpoint: "AgentEndpoint", query: Query, seconds: float, options: StatusOptions
 ) -> ClusterStatus:
     """Fetch the status document, with its rows filtered and sorted."""
-    from esnode._fetch import fetch
-    from esnode.readings._routes.cluster import CLUSTER_STATUS
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import CLUSTER_STATUS
 
     document = fetch(endpoint, CLUSTER_STATUS, query=query, timeout_seconds=seconds)
     with parsing_response(endpoint.shown):

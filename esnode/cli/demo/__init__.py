@@ -17,6 +17,7 @@ import click
 from click.core import ParameterSource
 
 from cluster.base.structs import dataclass
+from esnode.base.clock import monotonic_seconds
 from esnode.cli.demo.console import Caption, demo_console
 from esnode.cli.demo.load import SCENES, apply_load
 from esnode.cli.live import Screen
@@ -25,7 +26,6 @@ from esnode.cli.shared.params import SECONDS
 from esnode.cli.shared.remote import require_local_option
 from esnode.cli.shared.text import echo, echo_colored
 from esnode.cli.status import render
-from esnode.runtime.clock import monotonic_seconds
 
 START_SECONDS = 20.0
 SETTLE_SECONDS = 4.0
@@ -165,7 +165,7 @@ def _show_one(ctx: click.Context, folder: Path, options: SingleNodeOptions) -> N
 
 
 def _budget_watts(text: str | None, *, has_none: bool, is_cluster: bool) -> int | None:
-    from esnode.power.admin.quantities import BadQuantity, read_watts
+    from esnode.power.budgets.quantities import BadQuantity, read_watts
 
     if text is None:
         return None
@@ -186,7 +186,7 @@ def _exit_on_signal(number: int, frame: object) -> NoReturn:
 @contextmanager
 def running_agent(folder: Path, hardware: str) -> Iterator[str]:
     """Run an agent in a subprocess and yield its URL."""
-    from esnode.runtime.state_dir import announced_address
+    from esnode.base.state_dir import announced_address
 
     command = [
         sys.executable, "-m", "esnode", "agent",

@@ -13,11 +13,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from cluster.base._members import RESPONDING_STATES
 from cluster.base.files import node_folder
 from cluster.base.ids import ClusterName, NodeName, RackId
+from cluster.base.members import RESPONDING_STATES
 from cluster.base.structs import dataclass
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
+from esnode.base.clock import monotonic_seconds
+from esnode.base.state_dir import announced_address
 from esnode.cli.demo.load import MACHINE_FILE, SCENES, apply_load
 from esnode.cli.demo.profile import PROFILE
 from esnode.client import (
@@ -27,14 +29,12 @@ from esnode.client import (
     request_document,
     socket_endpoint,
 )
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.route import Route
-from esnode.readings.codes import WarningCode
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.runtime.clock import monotonic_seconds
-from esnode.runtime.state_dir import announced_address
-from esnode.sdk._membership.authority import create_cluster_keys, create_invite
-from esnode.sdk._membership.enrolment import save_stopped_node
+from esnode.model.codes import WarningCode
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.model.routes.route import Route
+from esnode.sdk.cluster.authority import create_cluster_keys, create_invite
+from esnode.sdk.cluster.enrolment import save_stopped_node
 
 if TYPE_CHECKING:
     from cluster.identity.enrolment import AuthorityKeys

@@ -7,12 +7,12 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from esnode.base.clock import unix_seconds
 from esnode.cli.demo.cluster import DemoNode
 from esnode.cli.demo.load import MACHINE_FILE
 from esnode.client import AgentRefused, AgentUnreachable, request_document
-from esnode.runtime.clock import unix_seconds
-from esnode.sdk._work.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
-from esnode.workloads._model.ids import make_job_id
+from esnode.jobs.model.ids import make_job_id
+from esnode.sdk.jobs.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
 
 HEAT_AFTER_SECONDS = 40.0
 """Automatic migration requires 30 s of stable membership."""

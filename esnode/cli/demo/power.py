@@ -14,22 +14,22 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass
-from cluster.rack.domain_ids import domain_id_of
+from cluster.power.domain_ids import domain_id_of
+from esnode.base.clock import boottime_seconds
 from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, wait_for
 from esnode.cli.demo.load import FULL, IDLE, apply_load
-from esnode.readings._routes.power import NODE_POWER
-from esnode.readings.schemas.power import NodePowerStatus
-from esnode.runtime.clock import boottime_seconds
-from esnode.sdk._base.context import fetch_context
-from esnode.sdk._base.errors import EsnodeError, Unreachable, translated
-from esnode.sdk._base.plan import Plan, apply
-from esnode.sdk._base.session import Session
-from esnode.sdk._power.budgets import plan_custom_budget
-from esnode.sdk._power.domains import plan_domain
+from esnode.model.documents.power import NodePowerStatus
+from esnode.model.routes.power import NODE_POWER
+from esnode.sdk.base.context import fetch_context
+from esnode.sdk.base.errors import EsnodeError, Unreachable, translated
+from esnode.sdk.base.plan import Plan, apply
+from esnode.sdk.base.session import Session
+from esnode.sdk.power.budgets import plan_custom_budget
+from esnode.sdk.power.domains import plan_domain
 
 if TYPE_CHECKING:
-    from esnode.power.admin.genesis_file import RackSpec
+    from esnode.power.budgets.genesis_file import RackSpec
 
 SHIFT_SECONDS = 12.0
 PROTECTED_SECONDS = 60.0
@@ -197,7 +197,7 @@ def _rack_spec(
     ratio: float = DYNAMIC_RATIO,
 ) -> "RackSpec":
     """Build the rack's configuration. All machines share one power range."""
-    from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
+    from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
 
     lowest, highest = range_watts
     if budget_watts is None:

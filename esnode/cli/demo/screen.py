@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from cluster.base.structs import dataclass, replace
+from esnode.base.clock import monotonic_seconds
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import StatusOptions, render
 from esnode.cli.demo.chaos import Chaos
@@ -20,10 +21,9 @@ from esnode.cli.demo.power import DemoRacks, DemoRackState, budget_name
 from esnode.cli.live import Screen
 from esnode.cli.shared.context import EXIT_DEGRADED, fail, wants_color
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.display.cluster_text import colored, plain
-from esnode.display.table import TableStyle
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.views.text.cluster_text import colored, plain
+from esnode.views.text.table import TableStyle
 
 EVENTS_SHOWN = 8
 FOLLOW_SECONDS = 8.0

@@ -14,7 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
-from cluster.rack.migration.policy import STEADY_SECONDS
+from cluster.migration.policy import STEADY_SECONDS
+from esnode.base.clock import boottime_seconds, monotonic_seconds, unix_seconds
 from esnode.cli.cluster.screen import warnings
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
 from esnode.cli.demo.console import Caption, demo_console
@@ -24,15 +25,14 @@ from esnode.cli.demo.power import DYNAMIC_RATIO, DemoRacks
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.text import echo, fitted, terminal_width
 from esnode.client import AgentRefused, AgentUnreachable, request_document
-from esnode.display.table import TableStyle
-from esnode.display.text import number, table
 from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store, StoreFailed
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings.schemas.cluster import ClusterWarning
-from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
-from esnode.sdk._work.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
-from esnode.workloads._model.ids import make_job_id
+from esnode.jobs.model.ids import make_job_id
+from esnode.model.documents.cluster import ClusterWarning
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.sdk.jobs.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
+from esnode.views.text.table import TableStyle
+from esnode.views.text.text import number, table
 
 STEP_TIMEOUT_SECONDS = 120.0
 _Found = TypeVar("_Found")

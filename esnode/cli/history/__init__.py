@@ -15,12 +15,12 @@ from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.params import SECONDS
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, terminal_width
-from esnode.readings._routes.node import HISTORY
-from esnode.readings.schemas._history import HistoryDocument
-from esnode.sdk._base.errors import parsing_response
+from esnode.model.documents.history import HistoryDocument
+from esnode.model.routes.node import HISTORY
+from esnode.sdk.base.errors import parsing_response
 
 if TYPE_CHECKING:
-    from esnode.readings._routes.route import Query
+    from esnode.model.routes.route import Query
 
 TIMEOUT_SECONDS = 120.0
 
@@ -79,7 +79,7 @@ def history(
 
     Exit codes: 0 success, 1 no samples, 2 usage error, 3 agent unreachable.
     """
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
 
     if bool(metric) == bool(source):
         raise click.UsageError("pass either a METRIC, such as node_power_watts, or --import DIR")
@@ -122,7 +122,7 @@ def _csv(document: HistoryDocument) -> str:
 
     Labels stay behind the metric name, so a spreadsheet never reads one as a formula.
     """
-    from esnode.history.series import series_key
+    from esnode.insights.history.series import series_key
 
     output = io.StringIO()
     writer = csv.writer(output, lineterminator="\n")

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from esnode.display.text import duration, one_line
-from esnode.readings.schemas._history import HistoryDocument
-from esnode.runtime.times import utc_text
+from esnode.base.times import utc_text
+from esnode.model.documents.history import HistoryDocument
+from esnode.views.text.text import duration, one_line
 
 AXIS_WIDTH = 10
 _SUMMARY: Final = ("min", "mean", "max", "last")
@@ -15,7 +15,7 @@ _BARS = " ▁▂▃▄▅▆▇█"
 
 def render_charts(document: HistoryDocument, *, is_rate: bool = False, plot_width: int = 0) -> str:
     """Return one chart per series over a common time axis. A metric's series share a scale."""
-    from esnode.history.series import series_key
+    from esnode.insights.history.series import series_key
 
     shown = document["series"][:CHARTS_MAX]
     step_ms = document["step_ms"]

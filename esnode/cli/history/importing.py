@@ -10,15 +10,15 @@ from pathlib import Path
 
 import click
 
+from esnode.base.clock import unix_seconds
+from esnode.base.inputs.errors import BadDocument
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.options import as_owner_of, note
 from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo
-from esnode.history.database import STORAGE_ERRORS, history_directory
-from esnode.history.legacy_blocks import LegacyBlock, find_blocks, read_block
-from esnode.history.store import MIB, HistoryStore
-from esnode.inputs.errors import BadDocument
-from esnode.runtime.clock import unix_seconds
+from esnode.insights.history.database import STORAGE_ERRORS, history_directory
+from esnode.insights.history.legacy_blocks import LegacyBlock, find_blocks, read_block
+from esnode.insights.history.store import MIB, HistoryStore
 
 
 def import_blocks(ctx: click.Context, source: Path) -> None:

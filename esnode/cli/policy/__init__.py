@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esnode.base.inputs.errors import BadDocument
 from esnode.cli.policy import changes, render
 from esnode.cli.policy.client import (
     _fetch,
@@ -17,18 +18,17 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import control_endpoint, exits_on_error, query_endpoint, with_socket
 from esnode.cli.shared.text import echo, echo_document
-from esnode.display.text import one_line
-from esnode.inputs.errors import BadDocument
-from esnode.readings._routes.control import (
+from esnode.model.documents.policies import PolicyHistory
+from esnode.model.routes.control import (
     CLUSTER_POLICIES,
     EFFICIENCY,
     POLICY_HISTORY,
     POLICY_STATUS,
 )
-from esnode.readings.schemas._policies import PolicyHistory
+from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
-    from esnode.cli.policy._outputs import StatusOutput
+    from esnode.cli.policy.outputs import StatusOutput
 
 
 @click.group(
@@ -89,7 +89,7 @@ def schema() -> None:
     \b
       esnode policy schema > profile.schema.json
     """
-    from esnode.policy.schema import json_schema
+    from esnode.control.policy.schema import json_schema
 
     echo(json.dumps(json_schema(), indent=2))
 

@@ -1,6 +1,7 @@
 """`esnode plan --since`: replays the agent's local history through a profile.
 
-The agent only supplies the readings. The rules are evaluated here, by `esnode.policy.backtest`.
+The agent only supplies the readings. The rules are evaluated here, by
+`esnode.control.policy.backtest`.
 """
 
 import sys
@@ -10,20 +11,20 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from esnode.cli.policy._outputs import BacktestResult, BacktestRow
+from esnode.base.clock import unix_seconds
 from esnode.cli.policy.client import _fetch
+from esnode.cli.policy.outputs import BacktestResult, BacktestRow
 from esnode.cli.shared.text import echo_progress
 from esnode.client import AgentEndpoint
-from esnode.policy.backtest import backtest
-from esnode.policy.conditions import Target
-from esnode.policy.facts import percent
-from esnode.policy.model import Profile
-from esnode.readings._routes.node import HISTORY
-from esnode.readings.schemas._policies import PolicyPlan
-from esnode.runtime.clock import unix_seconds
+from esnode.control.policy.backtest import backtest
+from esnode.control.policy.conditions import Target
+from esnode.control.policy.facts import percent
+from esnode.control.policy.model import Profile
+from esnode.model.documents.policies import PolicyPlan
+from esnode.model.routes.node import HISTORY
 
 if TYPE_CHECKING:
-    from esnode.readings._routes.route import Query
+    from esnode.model.routes.route import Query
 
 DAY_MS = 86_400_000
 DAYS_MAX = 90

@@ -18,11 +18,11 @@ from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import confirm, control_endpoint, exits_on_error, with_socket
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo
-from esnode.readings._routes.control import PLAN_POLICY
-from esnode.readings.schemas._policies import PolicyChange, PolicyPlan
+from esnode.model.documents.policies import PolicyChange, PolicyPlan
+from esnode.model.routes.control import PLAN_POLICY
 
 if TYPE_CHECKING:
-    from esnode.cli.policy._outputs import PlanOutput
+    from esnode.cli.policy.outputs import PlanOutput
 
 
 _file_option = click.option("-f", "--file", "named_file", metavar="FILE", help="Same as FILE.")

@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from cluster.base.structs import dataclass
+from esnode.base.inputs.errors import BadDocument
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
-from esnode.inputs.errors import BadDocument
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.control import APPLY_POLICY, DELETE_POLICY, POLICY_HISTORY
-from esnode.readings._routes.route import Query, Route
-from esnode.readings.schemas._policies import PolicyChange, StoredRevision
+from esnode.model.documents.policies import PolicyChange, StoredRevision
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.model.routes.control import APPLY_POLICY, DELETE_POLICY, POLICY_HISTORY
+from esnode.model.routes.route import Query, Route
 
 if TYPE_CHECKING:
     from esnode.cli.cluster.admission import OperatorSession
     from esnode.client import AgentEndpoint
-    from esnode.policy.model import Profile
+    from esnode.control.policy.model import Profile
 
 _Document = TypeVar("_Document")
 TIMEOUT_SECONDS = 30.0
@@ -30,8 +30,8 @@ with_yes = click.option("-y", "--yes", "is_sure", is_flag=True, help="Skip confi
 
 def read_profile(path: str) -> "tuple[str, Profile]":
     """Return a file's text and profile. Raises `BadDocument`."""
-    from esnode.inputs.files import read_file
-    from esnode.policy.parser import PROFILE_BYTES_MAX, parse_profile
+    from esnode.base.inputs.files import read_file
+    from esnode.control.policy.parser import PROFILE_BYTES_MAX, parse_profile
 
     text = read_file(path, PROFILE_BYTES_MAX)
     return text, parse_profile(text)
@@ -67,7 +67,7 @@ def _fetch(
     query: Query | None = None,
 ) -> _Document:
     """Call a route, and exit if the agent is too old for profiles."""
-    from esnode import _fetch as routes
+    from esnode.client import routes
 
     with _exit_if_unsupported():
         return routes.fetch(

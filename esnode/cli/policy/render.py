@@ -9,12 +9,9 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import TypeVar
 
-from esnode.cli.policy._outputs import BacktestRow, PlanOutput, StatusOutput
+from esnode.cli.policy.outputs import BacktestRow, PlanOutput, StatusOutput
 from esnode.cli.shared.text import echo
-from esnode.display.cluster_text import Units
-from esnode.display.efficiency import WORKLOAD_COLUMNS, energy_text, figure_text
-from esnode.display.text import UNKNOWN, duration, labelled, number, sanitize_document, table
-from esnode.readings.schemas._policies import (
+from esnode.model.documents.policies import (
     EfficiencyStatus,
     NodePolicyPlan,
     PolicyHistory,
@@ -24,6 +21,9 @@ from esnode.readings.schemas._policies import (
     ProfileDifference,
     StoredRevision,
 )
+from esnode.views.text.cluster_text import Units
+from esnode.views.text.efficiency import WORKLOAD_COLUMNS, energy_text, figure_text
+from esnode.views.text.text import UNKNOWN, duration, labelled, number, sanitize_document, table
 
 _Document = TypeVar("_Document")
 

@@ -4,21 +4,21 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
+from esnode.base.inputs.phases import phase_count_text
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.power.changes import TIMEOUT
 from esnode.cli.power.client import with_wait
-from esnode.cli.shared._durations import seconds_of
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 from esnode.cli.shared.text import echo
-from esnode.inputs._phases import phase_count_text
-from esnode.sdk._base.text import budget_text
+from esnode.sdk.base.text import budget_text
 
 if TYPE_CHECKING:
-    from esnode.cli.power._budget_set.change import BudgetChange
-    from esnode.sdk._operator import Operator
-    from esnode.sdk._power.budgets import BudgetChangePlan
+    from esnode.cli.power.budget_set.change import BudgetChange
+    from esnode.sdk.operator import Operator
+    from esnode.sdk.power.budgets import BudgetChangePlan
 
 
 class _PhaseCount(click.Choice[str]):
@@ -166,9 +166,9 @@ def set_(
     esnode power budget set r01 40kW --fallback 32kW --feeds pdu-a,pdu-b
     esnode power budget set row:a 90kW --racks r01,r02
     """
-    from esnode.cli.power._budget_set.change import plan_change
-    from esnode.cli.power._budget_set.preview import Preview
-    from esnode.cli.power._budget_set.request import BudgetRequest, read_wiring
+    from esnode.cli.power.budget_set.change import plan_change
+    from esnode.cli.power.budget_set.preview import Preview
+    from esnode.cli.power.budget_set.request import BudgetRequest, read_wiring
 
     wiring = read_wiring(
         watts,

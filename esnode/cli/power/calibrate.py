@@ -24,10 +24,11 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode import __version__
-from esnode.cli.power._calibrated_settings import Settings, settings_of, snippet_lines, snippets
+from esnode.base.clock import monotonic_seconds
+from esnode.cli.power.calibrated_settings import Settings, settings_of, snippet_lines, snippets
 from esnode.cli.power.load_command import running
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import (
     confirm,
     control_endpoint,
@@ -37,15 +38,14 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo, fitted
-from esnode.display.node_meter import describe_peak_gain, describe_timing
-from esnode.display.text import table
-from esnode.readings.schemas._calibration import CalibrationPlan, CalibrationResult, CalibrationRun
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.documents.calibration import CalibrationPlan, CalibrationResult, CalibrationRun
+from esnode.views.text.node_meter import describe_peak_gain, describe_timing
+from esnode.views.text.text import table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
-    from esnode.control.calibration._checks import Check
-    from esnode.readings._speed_curves import Points
+    from esnode.model.speed_curves import Points
+    from esnode.power.calibration.checks import Check
 
 PATH = "/v1/control/calibration"
 _BOUND_RATIO_MAX = 1.1
@@ -143,9 +143,9 @@ def calibrate(
     Exit codes: 0 success, 1 a check failed or, without --self-test, a figure is unknown or only an
     upper bound over 110% of the reserve, 2 usage error, 3 agent unreachable, 4 permission denied.
     """
-    from esnode._fetch import fetch
-    from esnode.cli.power._self_test_load import shipped_load
-    from esnode.readings._routes.power import CALIBRATION_PLAN, START_CALIBRATION
+    from esnode.cli.power.self_test_load import shipped_load
+    from esnode.client.routes import fetch
+    from esnode.model.routes.power import CALIBRATION_PLAN, START_CALIBRATION
 
     require_local(ctx, "runs its load on the local GPUs")
     options = _parse_options(hold, margin)
@@ -216,8 +216,8 @@ def _is_inconclusive(result: CalibrationResult, reserve_watts: int) -> bool:
 
 def _settings_file(agent: "AgentEndpoint") -> Path:
     """Return the file that the agent has read, or exit if settings there would have no effect."""
-    from esnode._fetch import fetch
-    from esnode.readings._routes.node import SETTINGS
+    from esnode.client.routes import fetch
+    from esnode.model.routes.node import SETTINGS
 
     loaded = fetch(agent, SETTINGS)
     if not loaded["file"]:
@@ -257,9 +257,9 @@ def _evaluate(
     """Return the self-test's checks and speed curve, and write its report."""
     import msgspec
 
-    from esnode.control.calibration._checks import evaluate, measured_curve
-    from esnode.control.calibration._readings import Readings
-    from esnode.control.calibration.analysis import Result
+    from esnode.power.calibration.analysis import Result
+    from esnode.power.calibration.checks import evaluate, measured_curve
+    from esnode.power.calibration.readings import Readings
 
     readings = msgspec.convert(run["readings"], Readings)
     readings.is_load_built_in = not is_own_load
@@ -297,7 +297,7 @@ def _check_lines(checks: list["Check"]) -> Iterator[str]:
 
 
 def _parse_options(hold: str, margin: str) -> dict[str, float]:
-    from esnode.power.admin.quantities import BadQuantity, read_part
+    from esnode.power.budgets.quantities import BadQuantity, read_part
 
     hold_seconds = seconds_of("--hold", hold)
     if not HOLD_SECONDS_MIN <= hold_seconds <= HOLD_SECONDS_MAX:
@@ -309,7 +309,7 @@ def _parse_options(hold: str, margin: str) -> dict[str, float]:
 
 
 def _describe_plan(plan: CalibrationPlan, command: tuple[str, ...], hold_seconds: float) -> str:
-    from esnode.control.calibration._full_load import HOLD_SECONDS_MIN as FULL_HOLD_SECONDS
+    from esnode.power.calibration.full_load import HOLD_SECONDS_MIN as FULL_HOLD_SECONDS
 
     meter = "A slow node meter can add two steps of about a minute."
     if plan.get("has_node_meter") is False:
@@ -333,10 +333,10 @@ def _supervise(
     agent: "AgentEndpoint", started: CalibrationRun, command: tuple[str, ...], hold_seconds: float
 ) -> tuple[CalibrationRun, str]:
     """Run the load, wait for the limits to be restored, and return the run and any error."""
-    from esnode._fetch import fetch
-    from esnode.cli.power._self_test_load import SteeredLoad
+    from esnode.cli.power.self_test_load import SteeredLoad
     from esnode.client import AgentUnreachable
-    from esnode.readings._routes.power import RENEW_CALIBRATION
+    from esnode.client.routes import fetch
+    from esnode.model.routes.power import RENEW_CALIBRATION
 
     def renew(**fields: object) -> CalibrationRun:
         body = {"run": started["run"], **fields}

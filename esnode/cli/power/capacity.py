@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 from click.core import ParameterSource
 
+from esnode.base.clock import unix_seconds
 from esnode.cli.power.capacity_recorded import (
     describe_recording,
     recording_options,
@@ -22,10 +23,9 @@ from esnode.cli.shared.options import (
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, progress_line
-from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
-    from esnode.readings.schemas._capacity import CapacityRanking, RackCapacity
+    from esnode.model.documents.capacity import CapacityRanking, RackCapacity
 
 _LATEST_SECONDS = 1e10
 """A Unix time after any log, in the year 2286."""
@@ -114,11 +114,11 @@ def capacity(
     esnode power capacity --prometheus http://prometheus:9090 --by rack --budget 25kW
     esnode power capacity --file logs/*.csv.gz --budget 12kW --peak 15kW
     """
-    from esnode.cli.power._capacity_ranking import rank_racks, ranking_page, render_ranking
+    from esnode.cli.power.capacity_ranking import rank_racks, ranking_page, render_ranking
     from esnode.cli.power.capacity_screen import _render_summary, capacity_page, render_capacity
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.sdk import Agent
-    from esnode.sdk._forecast.capacity import DomainParts, check_bounds, read_capacity
+    from esnode.sdk.forecast.capacity import DomainParts, check_bounds, read_capacity
 
     watts = None if budget is None else watts_option("--budget", budget)
     peak_watts = None if peak is None else watts_option("--peak", peak)

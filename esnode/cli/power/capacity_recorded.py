@@ -2,7 +2,7 @@
 
 The command predicts what esnode would gain in a rack from GPU power readings that the site has
 recorded already. This module defines the options that name and interpret such a *recording*, reads
-it with `esnode.recordings`, and gives it the form of readings from agents.
+it with `esnode.power.recordings`, and gives it the form of readings from agents.
 """
 
 import re
@@ -17,12 +17,12 @@ from esnode.cli.power.client import watts_or_none
 from esnode.cli.shared.context import EXIT_NOT_ALLOWED, EXIT_UNREACHABLE, EXIT_USAGE, fail
 
 if TYPE_CHECKING:
-    from esnode.readings.schemas._capacity import CapacityOutlook, CapacityRanking, RackCapacity
-    from esnode.recordings._log_table import LogOptions
-    from esnode.recordings._logs import LogSource
-    from esnode.recordings._server import ServerSource
-    from esnode.recordings.matchers import Matcher
-    from esnode.recordings.rack import RackOptions, RecordedRack
+    from esnode.model.documents.capacity import CapacityOutlook, CapacityRanking, RackCapacity
+    from esnode.power.recordings.log_table import LogOptions
+    from esnode.power.recordings.logs import LogSource
+    from esnode.power.recordings.matchers import Matcher
+    from esnode.power.recordings.rack import RackOptions, RecordedRack
+    from esnode.power.recordings.server import ServerSource
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -125,13 +125,13 @@ def describe_recording(
     if the label has that value. Without a name, all values of the label are ranked. Otherwise all
     selected series count as one rack, unless that contradicts `by` or the series' own labels.
     """
-    from cluster.rack.ledger.commands import MARGIN_PPM_MAX, MILLION
-    from esnode.cli.power._capacity_ranking import rank_racks
-    from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-    from esnode.recordings import RecordingError, SourceForbids, SourceUnreachable
-    from esnode.recordings._labels import describe_labels, value_of
-    from esnode.recordings.rack import RecordedRack
-    from esnode.recordings.series import SeriesSet
+    from cluster.power.ledger.commands import MARGIN_PPM_MAX, MILLION
+    from esnode.cli.power.capacity_ranking import rank_racks
+    from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
+    from esnode.power.recordings import RecordingError, SourceForbids, SourceUnreachable
+    from esnode.power.recordings.labels import describe_labels, value_of
+    from esnode.power.recordings.rack import RecordedRack
+    from esnode.power.recordings.series import SeriesSet
     from esnode.sdk import InvalidRequest
 
     rack_options = _rack_options(options)
@@ -212,12 +212,12 @@ def _describe(
 ) -> "RackCapacity":
     """Return the capacity document of a recorded rack, with a slot for each of its nodes."""
     from cluster.base.ids import NodeId
-    from cluster.rack.ledger.commands import Slot
-    from cluster.rack.ledger.layout import Layout
-    from esnode.recordings.rack import Assumption
-    from esnode.sdk._forecast.capacity_document import describe_capacity
-    from esnode.sdk._forecast.demand import NodeReading
-    from esnode.sdk._forecast.lost_feed import LostFeed
+    from cluster.power.ledger.commands import Slot
+    from cluster.power.ledger.layout import Layout
+    from esnode.power.recordings.rack import Assumption
+    from esnode.sdk.forecast.capacity_document import describe_capacity
+    from esnode.sdk.forecast.demand import NodeReading
+    from esnode.sdk.forecast.lost_feed import LostFeed
 
     slots = []
     readings = {}
@@ -306,10 +306,10 @@ def _open(
     stack: ExitStack,
 ) -> "LogSource | ServerSource":
     """Open the logs or the Prometheus server that the options name."""
-    from esnode.recordings._log_files import find_logs
-    from esnode.recordings._logs import LogSource
-    from esnode.recordings._server import ServerSource
-    from esnode.recordings.prometheus_api import PrometheusApi
+    from esnode.power.recordings.log_files import find_logs
+    from esnode.power.recordings.logs import LogSource
+    from esnode.power.recordings.prometheus_api import PrometheusApi
+    from esnode.power.recordings.server import ServerSource
 
     if options["files"]:
         log_options = _log_options(options, label)
@@ -341,11 +341,11 @@ def _headers(values: tuple[str, ...]) -> dict[str, str]:
 
 def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
     """Validate the options that describe a log file, and exit if one is invalid."""
-    from esnode.inputs.errors import BadValue
-    from esnode.inputs.quantities import parse_seconds
-    from esnode.recordings._log_columns import parse_columns
-    from esnode.recordings._log_table import LogOptions
-    from esnode.runtime.clock import unix_seconds
+    from esnode.base.clock import unix_seconds
+    from esnode.base.inputs.errors import BadValue
+    from esnode.base.inputs.quantities import parse_seconds
+    from esnode.power.recordings.log_columns import parse_columns
+    from esnode.power.recordings.log_table import LogOptions
 
     columns = options.get("columns") or ""
     time_format = options.get("time_format") or ""
@@ -373,7 +373,7 @@ def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
 
 
 def _rack_options(options: dict[str, Any]) -> "RackOptions":
-    from esnode.recordings.rack import RackOptions
+    from esnode.power.recordings.rack import RackOptions
 
     return RackOptions(
         gpu_lowest_watts=watts_or_none("--gpu-min", options["gpu_min"]),
@@ -386,7 +386,7 @@ def _rack_options(options: dict[str, Any]) -> "RackOptions":
 
 
 def _ratio(option: str, text: str | None, lowest: float, highest: float) -> float | None:
-    from esnode.power.admin.quantities import BadQuantity, read_part
+    from esnode.power.budgets.quantities import BadQuantity, read_part
 
     if text is None:
         return None
@@ -400,8 +400,8 @@ def _ratio(option: str, text: str | None, lowest: float, highest: float) -> floa
 
 
 def _matchers(option: str, text: str) -> "list[Matcher]":
-    from esnode.inputs.errors import shortened
-    from esnode.recordings.matchers import parse_matchers
+    from esnode.base.inputs.errors import shortened
+    from esnode.power.recordings.matchers import parse_matchers
 
     if (matchers := parse_matchers(text)) is None:
         fail(
@@ -414,8 +414,8 @@ def _matchers(option: str, text: str) -> "list[Matcher]":
 
 def _secret(option: str, path: str | None) -> str:
     """Return the contents of a secret's file; "" without a path."""
-    from esnode.inputs.errors import BadDocument
-    from esnode.inputs.files import read_file
+    from esnode.base.inputs.errors import BadDocument
+    from esnode.base.inputs.files import read_file
 
     if path is None:
         return ""

@@ -9,18 +9,18 @@ conclusions. The nodes' *floors* are their lowest caps, which must fit the budge
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from esnode.cli.power import _capacity_verdict as verdict
-from esnode.cli.power._capacity_verdict import NAMES, percent
+from esnode.cli.power import capacity_verdict as verdict
+from esnode.cli.power.capacity_verdict import NAMES, percent
 from esnode.cli.power.text import whole_watts
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import fitted
-from esnode.display._bars import ratio_bars
-from esnode.display.text import UNKNOWN, labelled, table
-from esnode.readings.schemas._capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
-from esnode.sdk._base.text import sentence_list
+from esnode.model.documents.capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
+from esnode.sdk.base.text import sentence_list
+from esnode.views.text.bars import ratio_bars
+from esnode.views.text.text import UNKNOWN, labelled, table
 
 if TYPE_CHECKING:
-    from esnode.display.html_page import Page
+    from esnode.views.text.html_page import Page
 
 _BASIS = (
     "Speeds are relative to no caps, and are means over the demand that was read.",
@@ -121,7 +121,7 @@ def _render_summary(document: RackCapacity) -> str:
 
 def capacity_page(document: RackCapacity) -> "Page":
     """Return the capacity document as an HTML page."""
-    from esnode.display import html_page as html
+    from esnode.views.text import html_page as html
 
     notes = _demand_lines(document)
     answer, *advice = _answer_first(document)
@@ -239,7 +239,7 @@ def _lines(*lines: str) -> str:
 
 def _draw_chart(document: RackCapacity) -> tuple[str, str]:
     """Return the chart of the draw against the budget, and its notes."""
-    from esnode.display import html_page as html
+    from esnode.views.text import html_page as html
 
     def points(draws: list[DrawPoint]) -> html.Points:
         return [(parse_since(draw["at"]), draw["watts"]) for draw in draws]

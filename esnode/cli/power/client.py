@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.exits import exiting
-from esnode.readings.schemas.power import NodePowerStatus
-from esnode.sdk._base import context as sdk_context
+from esnode.model.documents.power import NodePowerStatus
+from esnode.sdk.base import context as sdk_context
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -37,7 +37,7 @@ def _check_wait(ctx: click.Context, parameter: click.Parameter, text: str) -> st
 
 def watts_option(name: str, text: str) -> int:
     """Parse a command-line value in watts, or exit with a usage error."""
-    from esnode.power.admin.quantities import BadQuantity, read_watts
+    from esnode.power.budgets.quantities import BadQuantity, read_watts
 
     try:
         return read_watts(text)

@@ -7,19 +7,19 @@ from typing import cast
 
 import click
 
-from esnode._fetch import fetch
 from esnode.cli.power.client import read_power
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
-from esnode.display._budget_advice import peak_advice
-from esnode.display._watt_holders import watt_holders
-from esnode.display.cluster_text import cell_text
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
-from esnode.sdk._base.errors import parsing_response
+from esnode.client.routes import fetch
+from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.documents.power import DomainStatus, NodePowerStatus
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.budget_advice import peak_advice
+from esnode.views.text.cluster_text import cell_text
+from esnode.views.text.watt_holders import watt_holders
 
 LINE_CHARACTERS = 100
 
@@ -54,7 +54,7 @@ def _explanation(
     ctx: click.Context, endpoint: AgentEndpoint, node: str | None
 ) -> tuple[str, list[str]]:
     """Return the node's name, and the sentences about its cap."""
-    from esnode.power.admin.explanation import explain as sentences_of
+    from esnode.power.budgets.explanation import explain as sentences_of
 
     document = read_power(endpoint)
     with parsing_response(endpoint.shown):
@@ -77,8 +77,8 @@ def _other_circuits(
     Power documents list their budgets under the legacy key `currencies`. The ID of a phase or bank
     contains a tag that identifies its rack.
     """
-    from esnode.power._wiring.ids import rack_tag, rack_tag_in
-    from esnode.sdk._base.context import read_rack_power
+    from esnode.power.wiring.ids import rack_tag, rack_tag_in
+    from esnode.sdk.base.context import read_rack_power
 
     known = {domain["currency"] for domain in local["currencies"]}
     return [
@@ -94,11 +94,11 @@ def _document_of(
 ) -> NodePowerStatus:
     """Return a power document with every domain of a node; for any other text, `local`."""
     from esnode.cli.power.rack_reader import relay_endpoint
-    from esnode.power.admin.errors import PowerCommandError
-    from esnode.power.admin.inventory import read_machines
-    from esnode.power.admin.node_lookup import find_machine
-    from esnode.sdk._forecast.capacity import read_domain
-    from esnode.sdk._forecast.demand import node_reader
+    from esnode.power.budgets.errors import PowerCommandError
+    from esnode.power.budgets.inventory import read_machines
+    from esnode.power.budgets.node_lookup import find_machine
+    from esnode.sdk.forecast.capacity import read_domain
+    from esnode.sdk.forecast.demand import node_reader
 
     try:
         cluster = fetch(endpoint, CLUSTER_STATUS)

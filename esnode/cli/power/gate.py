@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.shared._durations import seconds_of
+from esnode.base.clock import monotonic_seconds
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import control_endpoint, note, query_endpoint, with_socket
 from esnode.cli.shared.remote import ignore_node_setting
 from esnode.cli.shared.text import echo
-from esnode.power.admin.gate_check import evaluate_gate
-from esnode.runtime.clock import monotonic_seconds
+from esnode.power.budgets.gate_check import evaluate_gate
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -82,9 +82,9 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
 
 def query_gate(endpoint: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
     """Query the gate and return its state and reason. Any error counts as closed."""
-    from esnode._fetch import fetch
     from esnode.client import TIMEOUT_SECONDS, AgentRefused, AgentUnreachable
-    from esnode.readings._routes.power import NODE_POWER
+    from esnode.client.routes import fetch
+    from esnode.model.routes.power import NODE_POWER
 
     try:
         document = fetch(endpoint, NODE_POWER, timeout_seconds=min(TIMEOUT_SECONDS, seconds))

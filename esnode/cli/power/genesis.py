@@ -7,18 +7,18 @@ from pathlib import Path
 
 import click
 
+from esnode.base.inputs import limits
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.files import load_document
 from esnode.cli.cluster.admission import operator_session, with_signing_options
 from esnode.cli.power.client import read_power, with_wait
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import confirm, exits_on_error, query_endpoint, with_yes
 from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo
-from esnode.inputs import limits
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.files import load_document
-from esnode.sdk._base.context import fetch_context
-from esnode.sdk._base.errors import parsing_response
+from esnode.sdk.base.context import fetch_context
+from esnode.sdk.base.errors import parsing_response
 
 FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 
@@ -62,10 +62,10 @@ def genesis(
     esnode power create --file r01.toml
     esnode power create --wizard --rack r01
     """
-    from esnode.cli.power._other_bounds import with_other_bounds
+    from esnode.cli.power.other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_genesis
     from esnode.cli.power.slowdown import genesis_slowdown
-    from esnode.sdk._power.budgets import explaining_floors, plan_custom_budget
+    from esnode.sdk.power.budgets import explaining_floors, plan_custom_budget
 
     if sum((file is not None, wizard, propose)) != 1:
         fail("pass exactly one of --file FILE, --wizard, or --propose", code=EXIT_USAGE)
@@ -77,7 +77,7 @@ def genesis(
             "--budget requires --propose, and --rack cannot be combined with --file",
             code=EXIT_USAGE,
         )
-    from esnode.power.admin.genesis_file import read_rack_spec
+    from esnode.power.budgets.genesis_file import read_rack_spec
 
     spec = None if file is None else read_rack_spec(load_mapping(Path(file)))
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
@@ -98,7 +98,7 @@ def genesis(
 
 def load_mapping(path: Path) -> dict[str, object]:
     """Load a rack file, or exit with a usage error."""
-    from esnode.power.admin.genesis_file import NAME_PATHS
+    from esnode.power.budgets.genesis_file import NAME_PATHS
 
     try:
         document = load_document(path, verbatim=NAME_PATHS)
@@ -110,12 +110,12 @@ def load_mapping(path: Path) -> dict[str, object]:
 
 
 def _print_proposal(ctx: click.Context, rack: str | None, budget: str | None) -> None:
-    from esnode._fetch import fetch
-    from esnode.power.admin.genesis_text import write_proposal
-    from esnode.power.admin.inventory import read_machines
-    from esnode.power.admin.proposal import propose, read_local_bounds
-    from esnode.power.admin.quantities import BadQuantity, read_watts
-    from esnode.readings._routes.cluster import CLUSTER_STATUS
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import CLUSTER_STATUS
+    from esnode.power.budgets.genesis_text import write_proposal
+    from esnode.power.budgets.inventory import read_machines
+    from esnode.power.budgets.proposal import propose, read_local_bounds
+    from esnode.power.budgets.quantities import BadQuantity, read_watts
 
     try:
         watts = None if budget is None else read_watts(budget)

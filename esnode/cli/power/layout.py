@@ -9,16 +9,16 @@ import click
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.power.changes import with_change_options
 from esnode.cli.power.client import watts_or_none
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator
 from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
-    from esnode.sdk._operator import Operator
-    from esnode.sdk._power.slots import LayoutPlan
+    from esnode.sdk.operator import Operator
+    from esnode.sdk.power.slots import LayoutPlan
 
 
 def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., None]:
@@ -39,7 +39,7 @@ def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., Non
         as_json: bool,
         **arguments: Any,
     ) -> None:
-        from esnode.cli.power._other_bounds import with_other_bounds
+        from esnode.cli.power.other_bounds import with_other_bounds
         from esnode.cli.power.previews import preview_change
         from esnode.cli.power.slowdown import change_slowdown
 
@@ -164,7 +164,7 @@ def set_margin(operator: "Operator", rack: str, value: str) -> "LayoutPlan":
     \b
     esnode power margin set r01 5%
     """
-    from esnode.power.admin.quantities import BadQuantity, read_part
+    from esnode.power.budgets.quantities import BadQuantity, read_part
 
     try:
         ratio = read_part(value)
@@ -189,7 +189,7 @@ def cancel(
     \b
     esnode power slot cancel r01
     """
-    from cluster.rack.ledger.layout import change_text
+    from cluster.power.ledger.layout import change_text
 
     operator = open_operator(ctx, keys)
     plan = operator.plan_change_cancellation(rack)

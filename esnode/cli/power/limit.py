@@ -9,16 +9,16 @@ import click
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.power.client import watts_option, with_wait
 from esnode.cli.power.limit_report import report
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, now_unix_seconds, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 from esnode.cli.shared.text import echo, fitted
-from esnode.sdk._base.errors import TimedOut
+from esnode.sdk.base.errors import TimedOut
 
 if TYPE_CHECKING:
-    from esnode.sdk._curtailment.limits import LimitPlan
+    from esnode.sdk.curtailment.limits import LimitPlan
 
 
 @click.group(cls=CommandGroup)
@@ -112,7 +112,7 @@ def add(
     """
     from esnode.cli.power.limit_preview import preview_limit
     from esnode.power.curtailment.periods import plan_periods
-    from esnode.sdk._curtailment.rehearsal import plan_rehearsal
+    from esnode.sdk.curtailment.rehearsal import plan_rehearsal
 
     if bool(racks) == is_all:
         fail("name the racks to limit, or pass --all, but not both", code=EXIT_USAGE)
@@ -173,7 +173,7 @@ def add(
 
 def _target(to: str | None, reduce: str | None) -> int | Fraction:
     """Return the watts of --to, or the fraction of --reduce."""
-    from esnode.power.admin.quantities import BadQuantity, read_part
+    from esnode.power.budgets.quantities import BadQuantity, read_part
 
     if (to is None) == (reduce is None):
         fail("a limit needs exactly one of --to WATTS and --reduce PERCENT", code=EXIT_USAGE)
@@ -204,9 +204,9 @@ def list_(ctx: click.Context, is_all: bool, as_json: bool) -> None:
     esnode power limit list
     """
     from esnode.cli.shared.options import query_endpoint
-    from esnode.display.limits import limit_table
     from esnode.power.report.status_limits import OVER
-    from esnode.sdk._curtailment.limit_status import fetch_limits
+    from esnode.sdk.curtailment.limit_status import fetch_limits
+    from esnode.views.text.limits import limit_table
 
     document = fetch_limits(query_endpoint(ctx))
     all_limits = document["limits"]
@@ -250,8 +250,8 @@ def cancel(
     esnode power limit cancel 3f9c01ab
     esnode power limit cancel --mine --yes
     """
-    from esnode.display.limits import limit_table
     from esnode.power.report.status_limits import describe_limit
+    from esnode.views.text.limits import limit_table
 
     if bool(ids) == mine:
         fail("give the IDs from `esnode power limit list`, or --mine", code=EXIT_USAGE)

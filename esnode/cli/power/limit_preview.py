@@ -11,20 +11,20 @@ Terms:
 from collections.abc import Sequence
 
 from cluster.identity.limit_records import LimitAdded
-from esnode.cli.power._other_bounds import with_other_bounds
+from esnode.base.clock import unix_seconds
+from esnode.base.times import utc_text
+from esnode.cli.power.other_bounds import with_other_bounds
 from esnode.cli.power.slowdown import _limit_effect
 from esnode.cli.power.text import figures, whole_watts
-from esnode.display.text import duration, table
-from esnode.power.admin.budgets import cap_changes, parked_slots
-from esnode.power.admin.inventory import find_domain, read_domains
-from esnode.power.admin.quantities import percent_text
+from esnode.model.domain_draw import complete_watts
+from esnode.power.budgets.budgets import cap_changes, parked_slots
+from esnode.power.budgets.inventory import find_domain, read_domains
+from esnode.power.budgets.quantities import percent_text
 from esnode.power.curtailment.plan import RackTarget
-from esnode.readings._domain_draw import complete_watts
-from esnode.runtime.clock import unix_seconds
-from esnode.runtime.times import utc_text
-from esnode.sdk._base.context import PowerContext, read_domain_power, read_rack_power
-from esnode.sdk._base.session import Session
-from esnode.sdk._curtailment.limit_warnings import limit_notes, total_watts
+from esnode.sdk.base.context import PowerContext, read_domain_power, read_rack_power
+from esnode.sdk.base.session import Session
+from esnode.sdk.curtailment.limit_warnings import limit_notes, total_watts
+from esnode.views.text.text import duration, table
 
 
 def preview_limit(

@@ -14,20 +14,20 @@ from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
 from esnode.cli.shared.text import echo
-from esnode.sdk._base.errors import parsing_response
+from esnode.sdk.base.errors import parsing_response
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from datetime import datetime
 
     from esnode.client import AgentEndpoint
-    from esnode.power.admin.inventory import InventoryNode
-    from esnode.readings.schemas.limits import (
+    from esnode.model.documents.limits import (
         LimitDocument,
         LimitRecord,
         LimitReport,
         RackLimitReport,
     )
+    from esnode.power.budgets.inventory import InventoryNode
 
 _WITNESSES_MAX = 5
 """How many nodes of a rack are asked for their record."""
@@ -67,15 +67,15 @@ def report(
     """
     from concurrent.futures import ThreadPoolExecutor
 
-    from esnode._fetch import fetch
+    from esnode.base.clock import unix_seconds
+    from esnode.base.times import utc_text
     from esnode.cli.shared.text import terminal_width
-    from esnode.display.limit_report import limit_page, render_limit_report
-    from esnode.power.admin.inventory import read_machines
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import CLUSTER_STATUS
+    from esnode.power.budgets.inventory import read_machines
     from esnode.power.report.status_limits import OVER
-    from esnode.readings._routes.cluster import CLUSTER_STATUS
-    from esnode.runtime.clock import unix_seconds
-    from esnode.runtime.times import utc_text
-    from esnode.sdk._curtailment.limit_status import fetch_limits, find_limit
+    from esnode.sdk.curtailment.limit_status import fetch_limits, find_limit
+    from esnode.views.text.limit_report import limit_page, render_limit_report
 
     endpoint = control_endpoint(ctx, socket_path)
     known = {entry["id"]: entry for entry in fetch_limits(endpoint)["limits"]}
@@ -155,12 +155,12 @@ def _read_rack(
     """Return the fullest record among a few nodes of a rack whose clocks agree with ours."""
     import msgspec
 
+    from esnode.base.clock import unix_seconds
     from esnode.client import AgentRefused, AgentUnreachable
-    from esnode.power.admin.inventory import read_domains
+    from esnode.power.budgets.inventory import read_domains
     from esnode.power.curtailment.occurrence import Occurrence, report_rack
-    from esnode.runtime.clock import unix_seconds
-    from esnode.sdk._base.context import read_rack_power
-    from esnode.sdk._forecast.demand import node_reader
+    from esnode.sdk.base.context import read_rack_power
+    from esnode.sdk.forecast.demand import node_reader
 
     records = []
     problems = []

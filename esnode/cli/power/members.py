@@ -7,15 +7,15 @@ import click
 from esnode.cli.cluster.admission import operator_session, with_signing_options
 from esnode.cli.power.changes import TIMEOUT, with_change_options
 from esnode.cli.power.client import watts_or_none, with_wait
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.node_jobs import note_abandoned_jobs
 from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator
 from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
-    from esnode.sdk._operator import Operator
+    from esnode.sdk.operator import Operator
 
 
 @click.command()
@@ -64,7 +64,7 @@ def join(
     esnode power join gpu-17
     esnode power join gpu-17 --slot u07
     """
-    from esnode.cli.power._other_bounds import with_other_bounds
+    from esnode.cli.power.other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_change, preview_join
     from esnode.cli.power.slowdown import _newcomer_warnings, change_slowdown
 
@@ -105,9 +105,9 @@ def join(
 def _default_slot(operator: "Operator", node: str) -> str:
     """Return the slot that `cluster join` proposed, or the one that the node already has."""
     from esnode.cli.shared.slot_advice import _free_slot
-    from esnode.power._wiring.ids import rack_tag, rack_tag_in
-    from esnode.power.admin.inventory import read_machines
-    from esnode.power.admin.node_lookup import find_machine
+    from esnode.power.budgets.inventory import read_machines
+    from esnode.power.budgets.node_lookup import find_machine
+    from esnode.power.wiring.ids import rack_tag, rack_tag_in
 
     cluster = operator.agent.cluster()
     machine = find_machine(read_machines(cluster), node)
@@ -172,7 +172,7 @@ def retire(
     esnode power retire gpu-07 --powered-off --replace-with gpu-17
     """
     from esnode.cli.power.previews import preview_retire
-    from esnode.sdk._power.members import plan_retirement
+    from esnode.sdk.power.members import plan_retirement
 
     if not powered_off:
         fail(

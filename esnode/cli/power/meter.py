@@ -9,19 +9,19 @@ import msgspec
 import trio
 
 from cluster.base.structs import replace
-from cluster.rack.meter import MeterState
-from esnode.cli.power._currents import current_lines
+from cluster.power.meter import MeterState
+from esnode.cli.power.currents import current_lines
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import note
 from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo, fitted
 from esnode.config.meters import parse_meters
-from esnode.display.cluster_text import cell_text
-from esnode.display.text import UNKNOWN
 from esnode.drivers.meters.meter import NetworkMeter, empty_status
 from esnode.drivers.meters.spec import MeterSpec
-from esnode.readings.meters import MeterStatus
+from esnode.model.readings.meters import MeterStatus
+from esnode.views.text.cluster_text import cell_text
+from esnode.views.text.text import UNKNOWN
 
 CONCURRENT_POLLS_MAX = 32
 RETRY_SECONDS = 0.2

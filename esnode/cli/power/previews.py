@@ -8,22 +8,22 @@ from collections.abc import Mapping
 from fractions import Fraction
 from typing import TYPE_CHECKING
 
-from cluster.rack.ledger.commands import MILLION, JoinCommand
-from cluster.rack.ledger.layout import change_text
+from cluster.power.ledger.commands import MILLION, JoinCommand
+from cluster.power.ledger.layout import change_text
+from esnode.base.inputs.errors import shortened_list
 from esnode.cli.power.text import change_of, figures, name_or, whole_watts
 from esnode.cli.shared.text import fitted
-from esnode.display.text import UNKNOWN, table
-from esnode.inputs.errors import shortened_list
-from esnode.power.admin.quantities import percent_text, watts_text
-from esnode.sdk._base.text import budget_text, parked_warnings, sentence_list
+from esnode.power.budgets.quantities import percent_text, watts_text
+from esnode.sdk.base.text import budget_text, parked_warnings, sentence_list
+from esnode.views.text.text import UNKNOWN, table
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
-    from esnode.power.admin.budgets import BudgetPlan, CapChange
-    from esnode.power.admin.genesis import GenesisPlan, GenesisSlot
-    from esnode.power.admin.inventory import InventoryNode
-    from esnode.power.admin.layout_changes import ChangePlan
-    from esnode.power.admin.memberships import RetirePlan
+    from esnode.power.budgets.budgets import BudgetPlan, CapChange
+    from esnode.power.budgets.genesis import GenesisPlan, GenesisSlot
+    from esnode.power.budgets.inventory import InventoryNode
+    from esnode.power.budgets.layout_changes import ChangePlan
+    from esnode.power.budgets.memberships import RetirePlan
 
 _CAPS_LEGEND = (
     "Caps are for this budget and the current shares, which nodes trade unless frozen.\n"

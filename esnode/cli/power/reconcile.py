@@ -5,20 +5,20 @@ from collections.abc import Iterator
 
 import click
 
-from cluster.rack.domain_ids import is_rack_domain
+from cluster.power.domain_ids import is_rack_domain
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.files import parse_document, read_file
 from esnode.cli.cluster.admission import operator_session
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import exits_on_error, with_operator_folder, with_socket
 from esnode.cli.shared.text import echo
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.files import parse_document, read_file
-from esnode.power._wiring.model import Wiring
-from esnode.power.admin.declared import DeclaredRack, read_declared_racks
+from esnode.power.budgets.declared import DeclaredRack, read_declared_racks
 from esnode.power.site.file import Site, SiteDomain, declared_racks, is_site_document, parse_site
-from esnode.sdk._base.progress import Progress
-from esnode.sdk._base.text import budget_text
-from esnode.sdk._power.reconciler import Reconciler
+from esnode.power.wiring.model import Wiring
+from esnode.sdk.base.progress import Progress
+from esnode.sdk.base.text import budget_text
+from esnode.sdk.power.reconciler import Reconciler
 
 _QUICK_PASSES = 10
 """The passes after a signature that use the short interval, because most changes take several

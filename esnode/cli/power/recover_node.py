@@ -6,8 +6,9 @@ from typing import cast
 
 import click
 
-from esnode.cli.shared._durations import seconds_of
+from esnode.base.inputs.ranges import expand_names
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import (
     confirm,
@@ -19,12 +20,11 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.plans import final_document, open_operator
 from esnode.cli.shared.text import echo
-from esnode.display.text import one_line
-from esnode.inputs._ranges import expand_names
-from esnode.readings.schemas._migrations import RecoveredJob, RecoveryJob, RecoveryResult
-from esnode.sdk._base.progress import Progress
-from esnode.sdk._membership.recovery import KnownNode, job_action, stranded_job_notes
-from esnode.sdk._membership.recovery_power import PowerRecovery
+from esnode.model.documents.migrations import RecoveredJob, RecoveryJob, RecoveryResult
+from esnode.sdk.base.progress import Progress
+from esnode.sdk.cluster.recovery import KnownNode, job_action, stranded_job_notes
+from esnode.sdk.cluster.recovery_power import PowerRecovery
+from esnode.views.text.text import one_line
 
 _REPLACEMENT_NOTE = "until the new node confirms its cap, the budget shows as not enforced"
 

@@ -4,17 +4,17 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esnode.base.inputs.ranges import expand_names
 from esnode.cli.cluster.admission import operator_session, with_signing_options
-from esnode.cli.shared._durations import seconds_of
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import confirm, exits_on_error, with_yes
 from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo
-from esnode.inputs._ranges import expand_names
 
 if TYPE_CHECKING:
-    from cluster.rack.ledger.commands import RetireCommand
-    from esnode.sdk._base.context import PowerContext
-    from esnode.sdk._power.reset import Reports
+    from cluster.power.ledger.commands import RetireCommand
+    from esnode.sdk.base.context import PowerContext
+    from esnode.sdk.power.reset import Reports
 
 
 @click.command()
@@ -55,7 +55,7 @@ def reset(
     esnode power reset r01
     esnode power reset r01 --powered-off gpu-07
     """
-    from esnode.sdk._power.reset import UNFINISHED, plan_reset
+    from esnode.sdk.power.reset import UNFINISHED, plan_reset
 
     seconds = seconds_of("--timeout", timeout)
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])

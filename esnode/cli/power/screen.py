@@ -10,15 +10,27 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, cast
 
 from cluster.base.structs import replace
-from cluster.rack.domain_ids import is_rack_domain
+from cluster.power.domain_ids import is_rack_domain
+from esnode.base.inputs.errors import shortened_list
+from esnode.base.inputs.placeholders import only_name
 from esnode.cli.power.meter_screen import render_meters
 from esnode.cli.power.text import figures, name_or
-from esnode.display import fields
-from esnode.display._draw import domain_draw_text, headroom_text
-from esnode.display._node_power import gate_text, limit_author, limit_fault, node_power_label
-from esnode.display._rows import RowT
-from esnode.display._verdict import coverage_lines, power_text, work_lines
-from esnode.display.cluster_text import (
+from esnode.model.documents.draw import DomainDraw
+from esnode.model.documents.meters import MeterTotal
+from esnode.model.documents.other_rack import OtherRack
+from esnode.model.documents.power import (
+    CapStatus,
+    DeviceStatus,
+    DomainStatus,
+    NodePowerStatus,
+    SlotStatus,
+)
+from esnode.model.domain_draw import METERED
+from esnode.model.feedback import draw_prefix
+from esnode.model.power_states import SLOTS_WITHOUT_NODE, NodePowerState, SlotState
+from esnode.power.report.verdict import unmet_faults
+from esnode.views.text import fields
+from esnode.views.text.cluster_text import (
     Units,
     cell_text,
     count,
@@ -27,31 +39,19 @@ from esnode.display.cluster_text import (
     percent,
     quantity,
 )
-from esnode.display.columns import ALWAYS, Column, _watts_text
-from esnode.display.freeze import freeze_line
-from esnode.display.limits import limit_facts
-from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
-from esnode.display.table import TableStyle, lay_out, with_left_out
-from esnode.display.text import UNKNOWN, at_width
-from esnode.inputs._placeholders import only_name
-from esnode.inputs.errors import shortened_list
-from esnode.power.report._verdict import unmet_faults
-from esnode.readings._domain_draw import METERED
-from esnode.readings._feedback import draw_prefix
-from esnode.readings._power_states import SLOTS_WITHOUT_NODE, NodePowerState, SlotState
-from esnode.readings.schemas._draw import DomainDraw
-from esnode.readings.schemas._meters import MeterTotal
-from esnode.readings.schemas._other_rack import OtherRack
-from esnode.readings.schemas.power import (
-    CapStatus,
-    DeviceStatus,
-    DomainStatus,
-    NodePowerStatus,
-    SlotStatus,
-)
+from esnode.views.text.columns import ALWAYS, Column, _watts_text
+from esnode.views.text.draw import domain_draw_text, headroom_text
+from esnode.views.text.freeze import freeze_line
+from esnode.views.text.limits import limit_facts
+from esnode.views.text.node_power import gate_text, limit_author, limit_fault, node_power_label
+from esnode.views.text.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
+from esnode.views.text.rows import RowT
+from esnode.views.text.table import TableStyle, lay_out, with_left_out
+from esnode.views.text.text import UNKNOWN, at_width
+from esnode.views.text.verdict import coverage_lines, power_text, work_lines
 
 if TYPE_CHECKING:
-    from esnode.readings.schemas._forecast import PredictedDomainStatus
+    from esnode.model.documents.forecast import PredictedDomainStatus
 
 UNSURE_STATES = ("starting", "unavailable")
 """States in which a node does not know whether its rack has a budget."""

@@ -2,12 +2,12 @@
 
 import click
 
-from esnode._fetch import fetch
 from esnode.cli.power.rack_reader import relay_endpoint
 from esnode.client import AgentEndpoint, AgentRefused
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings.schemas.power import DomainStatus
-from esnode.sdk._forecast.predictions import predict_present
+from esnode.client.routes import fetch
+from esnode.model.documents.power import DomainStatus
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.sdk.forecast.predictions import predict_present
 
 
 def _with_prediction(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from esnode.cli.power.site_status import status
-from esnode.cli.shared._durations import seconds_of
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
     confirm,
@@ -20,8 +20,8 @@ from esnode.cli.shared.plans import apply_plan, open_operator
 from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
-    from esnode.sdk._operator import Operator
-    from esnode.sdk._power.site import SitePlan
+    from esnode.sdk.operator import Operator
+    from esnode.sdk.power.site import SitePlan
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 

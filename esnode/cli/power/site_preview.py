@@ -6,20 +6,20 @@ slowdown of their present load before and after the plan.
 
 from typing import TYPE_CHECKING
 
-from esnode.cli.power._site_advice import budget_advice
-from esnode.cli.power._site_slowdowns import SiteSlowdowns
+from esnode.base.inputs.errors import shortened_list
+from esnode.cli.power.site_advice import budget_advice
+from esnode.cli.power.site_slowdowns import SiteSlowdowns
 from esnode.cli.shared.text import fitted, progress_line
 from esnode.client import AgentEndpoint
-from esnode.display.cluster_text import cell_text
-from esnode.display.text import UNKNOWN, table
-from esnode.inputs.errors import shortened_list
+from esnode.model.documents.power import SitePlanDocument, SiteStep
 from esnode.power.site.changes import SiteChange
-from esnode.readings.schemas.power import SitePlanDocument, SiteStep
-from esnode.sdk._forecast.demand import power_documents, read_demand, read_present_load
-from esnode.sdk._power.unmet import planned_conditions, preview_lines, slot_floors
+from esnode.sdk.forecast.demand import power_documents, read_demand, read_present_load
+from esnode.sdk.power.unmet import planned_conditions, preview_lines, slot_floors
+from esnode.views.text.cluster_text import cell_text
+from esnode.views.text.text import UNKNOWN, table
 
 if TYPE_CHECKING:
-    from esnode.sdk._power.site import SitePlan
+    from esnode.sdk.power.site import SitePlan
 
 _NAMES_MAX = 6
 _BATCH = 64

@@ -26,13 +26,13 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     esnode power site status
     esnode power site status row-a
     """
-    from esnode._fetch import fetch
+    from esnode.base.inputs.errors import BadValue
     from esnode.client import _problems_query
-    from esnode.display._folding import ROWS_MAX, summaries_note
-    from esnode.display.freeze import freeze_line
-    from esnode.display.site_tree import _fold_tree, needs_attention, render_tree, site_rows
-    from esnode.inputs.errors import BadValue
-    from esnode.readings._routes.cluster import CLUSTER_STATUS
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import CLUSTER_STATUS
+    from esnode.views.text.folding import ROWS_MAX, summaries_note
+    from esnode.views.text.freeze import freeze_line
+    from esnode.views.text.site_tree import _fold_tree, needs_attention, render_tree, site_rows
 
     query = None if as_json else _problems_query()
     cluster = fetch(query_endpoint(ctx), CLUSTER_STATUS, query=query)

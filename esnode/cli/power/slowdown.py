@@ -8,39 +8,39 @@ were set outside esnode. `rating_watts` is the full rating of the rack's breaker
 from collections.abc import Container, Mapping, Sequence
 
 from cluster.base.ids import NodeId
-from cluster.rack.domain_ids import domain_argument
-from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.layout import Layout
-from esnode.cli.power._preview_advice import compute_bound_note, peak_advice, site_limit_warnings
+from cluster.power.domain_ids import domain_argument
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.fallback import Fallback
+from cluster.power.ledger.layout import Layout
+from esnode.base.inputs.errors import shortened_list
+from esnode.cli.power.preview_advice import compute_bound_note, peak_advice, site_limit_warnings
 from esnode.client import AgentEndpoint
-from esnode.display._bars import ratio_bars
-from esnode.display.text import UNKNOWN, table
-from esnode.inputs.errors import shortened_list
-from esnode.power.admin._floors import needed_floors
-from esnode.power.admin.budgets import BudgetPlan
-from esnode.power.admin.genesis import GenesisPlan
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.layout_changes import ChangePlan
-from esnode.power.capacity._domain_part import NO_BURSTS, Setting, in_node_watts
-from esnode.power.capacity._forecast import Forecast, forecast
-from esnode.power.capacity.model import Prediction
-from esnode.power.capacity.rack import (
+from esnode.power.budgets.budgets import BudgetPlan
+from esnode.power.budgets.floors import needed_floors
+from esnode.power.budgets.genesis import GenesisPlan
+from esnode.power.budgets.inventory import InventoryNode
+from esnode.power.budgets.layout_changes import ChangePlan
+from esnode.power.forecast.domain_part import NO_BURSTS, Setting, in_node_watts
+from esnode.power.forecast.forecast import Forecast, forecast
+from esnode.power.forecast.model import Prediction
+from esnode.power.forecast.rack import (
     empty_slot_count,
     is_metered,
     node_slots,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._base.text import sentence_list
-from esnode.sdk._forecast.demand import NodeReading, known_demands, power_documents, read_demand
-from esnode.sdk._forecast.restrictions import node_warnings
-from esnode.sdk._forecast.slowdown import (
+from esnode.sdk.base.text import sentence_list
+from esnode.sdk.forecast.demand import NodeReading, known_demands, power_documents, read_demand
+from esnode.sdk.forecast.restrictions import node_warnings
+from esnode.sdk.forecast.slowdown import (
     floor_lines,
     read_slots,
     setting_of,
 )
-from esnode.sdk._forecast.strict_budget import excess_notice, may_exceed_budget
-from esnode.sdk._power.unmet import planned_conditions, preview_lines, slot_floors
+from esnode.sdk.forecast.strict_budget import excess_notice, may_exceed_budget
+from esnode.sdk.power.unmet import planned_conditions, preview_lines, slot_floors
+from esnode.views.text.bars import ratio_bars
+from esnode.views.text.text import UNKNOWN, table
 
 _PRESENT_LOAD = "present load"
 _FULL_LOAD = "all GPUs busy"

@@ -13,25 +13,25 @@ from typing import TYPE_CHECKING, TypeGuard, cast
 
 import click
 
+from esnode.base.clock import monotonic_seconds
+from esnode.base.inputs.ranges import choices_text
 from esnode.cli.cluster.status import WATCH_SECONDS_MIN
 from esnode.cli.power.client import read_power
 from esnode.cli.power.json_names import with_plainer_names
 from esnode.cli.power.screen import render, render_other_rack
-from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.display.cluster_text import Units, colored, plain
-from esnode.display.table import TableStyle
-from esnode.inputs._ranges import choices_text
-from esnode.power.report._verdict import domain_problem
-from esnode.readings._domain_draw import with_draw
-from esnode.readings._power_states import FAULTY_NODE_STATES
-from esnode.readings.schemas._other_rack import OtherRack, OtherRackPower, OtherRackStatus
-from esnode.readings.schemas.cluster import RackStatus
-from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
-from esnode.runtime.clock import monotonic_seconds
-from esnode.sdk._base.errors import parsing_response
+from esnode.model.documents.cluster import RackStatus
+from esnode.model.documents.other_rack import OtherRack, OtherRackPower, OtherRackStatus
+from esnode.model.documents.power import DomainStatus, NodePowerStatus
+from esnode.model.domain_draw import with_draw
+from esnode.model.power_states import FAULTY_NODE_STATES
+from esnode.power.report.verdict import domain_problem
+from esnode.sdk.base.errors import parsing_response
+from esnode.views.text.cluster_text import Units, colored, plain
+from esnode.views.text.table import TableStyle
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -155,10 +155,10 @@ def exit_code(document: _Status) -> int:
 
 def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> _Status:
     """Fetch the power document of the local rack, or the totals and slots of another."""
-    from esnode._fetch import fetch
+    from esnode.client.routes import fetch
+    from esnode.model.routes.cluster import CLUSTER_STATUS
+    from esnode.model.routes.power import RACK_POWER
     from esnode.power.site.names import resolve_name
-    from esnode.readings._routes.cluster import CLUSTER_STATUS
-    from esnode.readings._routes.power import RACK_POWER
 
     if rack is None:
         return read_power(endpoint)

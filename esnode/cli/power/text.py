@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from esnode.display.cluster_text import cell_text
-from esnode.display.text import UNKNOWN, table
+from esnode.views.text.cluster_text import cell_text
+from esnode.views.text.text import UNKNOWN, table
 
 
 def whole_watts(value: int | float | None) -> str:

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from cluster.base.structs import replace
-from cluster.rack.domain_ids import rack_domain_id
-from cluster.rack.ledger.commands import MILLION, NAME_CHARACTERS_MAX
+from cluster.power.domain_ids import rack_domain_id
+from cluster.power.ledger.commands import MILLION, NAME_CHARACTERS_MAX
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
-from esnode.power.admin.genesis import check_new
-from esnode.power.admin.genesis_file import RackSpec, SlotSpec
-from esnode.power.admin.proposal import propose, read_local_bounds
-from esnode.power.admin.quantities import (
+from esnode.power.budgets.genesis import check_new
+from esnode.power.budgets.genesis_file import RackSpec, SlotSpec
+from esnode.power.budgets.proposal import propose, read_local_bounds
+from esnode.power.budgets.quantities import (
     BadQuantity,
     percent_text,
     read_part,
@@ -24,7 +24,7 @@ from esnode.power.admin.quantities import (
 )
 
 if TYPE_CHECKING:
-    from esnode.sdk._base.context import PowerContext
+    from esnode.sdk.base.context import PowerContext
 
 T = TypeVar("T")
 

@@ -12,8 +12,8 @@ import click
 from click.shell_completion import CompletionItem
 
 from esnode.cli.shared.text import echo_document
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.jobs import NODE_JOBS
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.model.routes.jobs import NODE_JOBS
 
 VARIABLE = "_ESNODE_COMPLETE"
 """Set by the completion script."""
@@ -113,9 +113,9 @@ def attach_completers(command: click.Command) -> None:
 
 def _ask(ctx: click.Context, what: str) -> set[str]:
     """Return the agent's jobs, nodes or racks."""
-    from esnode._fetch import fetch
     from esnode.cli.shared.context import remember_options
     from esnode.cli.shared.options import control_endpoint, query_endpoint
+    from esnode.client.routes import fetch
 
     root = ctx.find_root()
     remember_options(root, root.params)  # the root callback does not run during completion

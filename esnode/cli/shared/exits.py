@@ -11,7 +11,7 @@ from esnode.cli.shared.context import (
     EXIT_USAGE,
     fail,
 )
-from esnode.sdk._base.errors import EsnodeError, InvalidRequest, NotAllowed, Unreachable
+from esnode.sdk.base.errors import EsnodeError, InvalidRequest, NotAllowed, Unreachable
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode.cli.shared.plans import ProgressPrinter
-from esnode.sdk._base.session import Session
+from esnode.sdk.base.session import Session
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

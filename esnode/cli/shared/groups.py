@@ -103,7 +103,7 @@ class CommandGroup(click.Group):
             return command
         import difflib
 
-        from esnode.cli.shared._command_search import related_commands
+        from esnode.cli.shared.command_search import related_commands
 
         advertised = [known for known in self.list_commands(ctx) if known not in self.replaced]
         closest = difflib.get_close_matches(name, advertised, n=1)

@@ -1,6 +1,6 @@
 """Points users of kubectl, Slurm and Docker from a command or option to esnode's own.
 
-Words that esnode's own help contains need no entry: `_command_search` finds them.
+Words that esnode's own help contains need no entry: `command_search` finds them.
 """
 
 import re

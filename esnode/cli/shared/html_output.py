@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esnode.base.clock import unix_seconds
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
-from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
-    from esnode.display.html_page import Page
+    from esnode.views.text.html_page import Page
 
 
 def _remember(ctx: click.Context, option: click.Parameter, path: Path | None) -> None:

@@ -3,9 +3,9 @@
 from typing import TYPE_CHECKING
 
 from esnode.cli.shared.options import note
-from esnode.display.text import one_line
-from esnode.readings._job_states import JobState, Phase
-from esnode.sdk._work.jobs import fetch_cluster_jobs
+from esnode.model.job_states import JobState, Phase
+from esnode.sdk.jobs.jobs import fetch_cluster_jobs
+from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
 import click
 
 from cluster.base import system
+from esnode.base.clock import unix_seconds
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_UNREACHABLE,
@@ -32,9 +33,8 @@ from esnode.cli.shared.linux_only import require_linux
 from esnode.cli.shared.remote import connecting, exiting_endpoint, require_local
 from esnode.cli.shared.text import echo
 from esnode.config.load import agent_folder, state_directory
-from esnode.runtime.clock import unix_seconds
-from esnode.sdk._base import keys
-from esnode.sdk._base.errors import translated
+from esnode.sdk.base import keys
+from esnode.sdk.base.errors import translated
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -189,7 +189,7 @@ def locked_state_folder(ctx: click.Context) -> Iterator[Path]:
     Raises:
         StateUnusable: the directory cannot be created or written.
     """
-    from esnode.runtime.state_dir import StateDirectory, StateInUse
+    from esnode.base.state_dir import StateDirectory, StateInUse
 
     path = state_folder(ctx)
     with as_owner_of(path):

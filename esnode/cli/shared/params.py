@@ -5,9 +5,9 @@ from typing import Any
 
 import click
 
-from esnode.inputs.errors import BadValue, shortened
-from esnode.inputs.names import fold_currency, fold_name
-from esnode.inputs.quantities import parse_bytes, parse_seconds
+from esnode.base.inputs.errors import BadValue, shortened
+from esnode.base.inputs.names import fold_currency, fold_name
+from esnode.base.inputs.quantities import parse_bytes, parse_seconds
 
 _OUTPUT = "esnode.output"
 """Key in the click context's `meta`: the value of `-o`."""

@@ -15,14 +15,14 @@ import click
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, note
 from esnode.cli.shared.text import echo, echo_progress
-from esnode.sdk._base.errors import Incomplete, TimedOut
-from esnode.sdk._base.progress import POLL_SECONDS, Progress
-from esnode.sdk._base.session import Session
+from esnode.sdk.base.errors import Incomplete, TimedOut
+from esnode.sdk.base.progress import POLL_SECONDS, Progress
+from esnode.sdk.base.session import Session
 
 if TYPE_CHECKING:
-    from esnode.sdk._base.outcome import Outcome
-    from esnode.sdk._base.plan import Plan
-    from esnode.sdk._operator import Operator
+    from esnode.sdk.base.outcome import Outcome
+    from esnode.sdk.base.plan import Plan
+    from esnode.sdk.operator import Operator
 
 
 STILL_APPLIES = "the signed change still applies; follow it with `esnode power status`"
@@ -82,8 +82,8 @@ def print_result(line: str, *, as_json: bool, accepted: bool, **more: object) ->
 
 def open_operator(ctx: click.Context, options: Mapping[str, Any]) -> "Operator":
     """Return the operator that --socket, --operator-dir and --cluster select."""
-    from esnode.sdk._agent import Agent
-    from esnode.sdk._operator import Operator
+    from esnode.sdk.agent import Agent
+    from esnode.sdk.operator import Operator
 
     return Operator(
         Agent(control_endpoint(ctx, options["socket_path"])),
@@ -106,7 +106,7 @@ def apply_plan(
     prints_steps: bool = True,
 ) -> "Outcome | None":
     """Apply a plan. Without `is_timeout_an_error`, a timeout after its last record returns None."""
-    from esnode.sdk._base.plan import apply
+    from esnode.sdk.base.plan import apply
 
     printer = ProgressPrinter(as_json=as_json, prints_steps=prints_steps)
     run = partial(apply, operator) if isinstance(operator, Session) else operator.apply

@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 
 import click
 
-from esnode.inputs.errors import BadValue, shortened
-from esnode.inputs.quantities import NotADuration, parse_seconds
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
+from esnode.base.inputs.errors import BadValue, shortened
+from esnode.base.inputs.quantities import NotADuration, parse_seconds
 
 _DAYS_AGO = {"today": 0, "yesterday": 1}
 _DAY_SECONDS = 86400

@@ -6,14 +6,14 @@ from collections.abc import Container, Mapping
 from itertools import count
 from typing import TYPE_CHECKING
 
-from cluster.base._members import UNREACHABLE_STATES
-from cluster.rack.domain_ids import rack_domain_id
-from esnode.inputs.errors import shortened_list
-from esnode.readings._power_states import VACANT_SLOTS, SlotState
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.power import NODE_POWER
-from esnode.readings.schemas.cluster import MemberIdentity
-from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
+from cluster.base.members import UNREACHABLE_STATES
+from cluster.power.domain_ids import rack_domain_id
+from esnode.base.inputs.errors import shortened_list
+from esnode.model.documents.cluster import MemberIdentity
+from esnode.model.documents.power import DomainStatus, NodePowerStatus
+from esnode.model.power_states import VACANT_SLOTS, SlotState
+from esnode.model.routes.cluster import CLUSTER_STATUS
+from esnode.model.routes.power import NODE_POWER
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -26,10 +26,10 @@ SCHEMA = "esnode.power/"
 
 def fetch_slot_hint(endpoint: "AgentEndpoint", node: MemberIdentity) -> str:
     """Return `slot_hint` for the agent's rack; empty if the request fails."""
-    from esnode._fetch import fetch
     from esnode.client import AgentRefused, AgentUnreachable
-    from esnode.power.admin._blocked_udp import udp_advice
-    from esnode.power.admin.inventory import read_machines
+    from esnode.client.routes import fetch
+    from esnode.power.budgets.blocked_udp import udp_advice
+    from esnode.power.budgets.inventory import read_machines
 
     failed: set[str] = set()
     try:

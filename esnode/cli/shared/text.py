@@ -11,11 +11,11 @@ from contextlib import contextmanager
 
 import click
 
-from esnode.display.text import (
+from esnode.base.clock import monotonic_seconds
+from esnode.views.text.text import (
     at_width,
     printable,
 )
-from esnode.runtime.clock import monotonic_seconds
 
 _PROGRESS_SECONDS = 10.0
 _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")

@@ -8,14 +8,14 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
-from esnode.display import fields
-from esnode.display.columns import ALWAYS
-from esnode.display.table import TableStyle, lay_out, with_left_out
-from esnode.display.text import at_width, table
 from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.codec import HistoryLine, describe_event
 from esnode.drivers.simulated.machine import EVENT_NAMES, Machine
 from esnode.drivers.simulated.truth import GpuTruth, truth_at
+from esnode.views.text import fields
+from esnode.views.text.columns import ALWAYS
+from esnode.views.text.table import TableStyle, lay_out, with_left_out
+from esnode.views.text.text import at_width, table
 
 SHOW_SCHEMA = "esnode.simulated.show/1"
 HISTORY_SCHEMA = "esnode.simulated.history/1"

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import click
 
+from esnode.base.inputs.errors import BadDocument, shortened
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.simulated.selection import change, for_each_gpu, open_store, path_option
 from esnode.drivers.simulated.machine import SweepPoint, SweepSet
 from esnode.drivers.simulated.sweeps import points_of, read_sweeps
-from esnode.inputs.errors import BadDocument, shortened
 
 
 @click.command("replay")

@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 
 from cluster.base.structs import replace
+from esnode.base.clock import monotonic_seconds
+from esnode.base.inputs.errors import BadDocument, shortened
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.text import echo, echo_progress
 from esnode.cli.simulated.selection import change, exit_on_store_error
@@ -18,8 +20,6 @@ from esnode.drivers.simulated.demand_traces import DemandTrace, read_demand_trac
 from esnode.drivers.simulated.machine import Load, LoadSet, Machine
 from esnode.drivers.simulated.physics import board, full_demand_watts
 from esnode.drivers.simulated.store import Store
-from esnode.inputs.errors import BadDocument, shortened
-from esnode.runtime.clock import monotonic_seconds
 
 
 def play_trace(store: Store, file: Path, node: str | None, load: Load) -> None:

@@ -12,10 +12,10 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from esnode.base.json_lines import append_lines, is_full, open_log
+from esnode.base.times import utc_text
 from esnode.control.audit.chain import FIRST, NAMES, hash_of, lines_of, make_line, read_line
 from esnode.control.audit.files import file_of, files_in
-from esnode.runtime.json_lines import append_lines, is_full, open_log
-from esnode.runtime.times import utc_text
 
 BYTES_MAX = 8 << 20
 FILES_MAX = 16

@@ -31,6 +31,8 @@ import trio
 
 from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass
+from esnode.base.beat import next_snapshot
+from esnode.base.state_file import NewerStateFile
 from esnode.control.cooling import proposals
 from esnode.control.cooling.limits import ThermalLimits
 from esnode.control.cooling.monitor import ThermalMonitor
@@ -45,15 +47,13 @@ from esnode.control.cooling.state_store import (
 )
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import ActionResult, Evidence, Execute, Proposal, Ticket
-from esnode.readings._job_states import Phase
-from esnode.readings.schemas._control import ThermalLimit
-from esnode.runtime._beat import next_snapshot
-from esnode.runtime.state_file import NewerStateFile
-from esnode.workloads._model.job import Job
-from esnode.workloads._model.records import StopPurpose
-from esnode.workloads._process.process_checks import why_job_protected
-from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.manager import WorkloadManager
+from esnode.jobs.dependencies import JobRefused
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.records import StopPurpose
+from esnode.jobs.process.process_checks import why_job_protected
+from esnode.model.documents.control import ThermalLimit
+from esnode.model.job_states import Phase
 
 log = structlog.get_logger("esnode.heat")
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from cluster.base.structs import replace
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.cooling.policy import SavedGpuThermalState
-from esnode.power.controller import PowerController
+from esnode.power.node.controller import PowerController
 from esnode.power.plan.arbiter import ClaimSource
 
 REASON = "GPU is overheating"

@@ -7,16 +7,16 @@ from collections.abc import Callable, Iterable, Mapping
 
 import structlog
 
-from esnode.control.cooling._ignored_heat import without_ignored_heat
+from esnode.control.cooling.ignored_heat import without_ignored_heat
 from esnode.control.cooling.policy import (
     SavedGpuThermalState,
     ThermalDecision,
     ThermalPolicy,
     ThermalSettings,
 )
-from esnode.readings.codes import EventCode, EventMessage
-from esnode.readings.snapshot import Snapshot
-from esnode.readings.thermal_severity import thermal_sample
+from esnode.model.codes import EventCode, EventMessage
+from esnode.model.readings.snapshot import Snapshot
+from esnode.model.readings.thermal_severity import thermal_sample
 from esnode.telemetry.derive.inlet import inlet_celsius
 
 log = structlog.get_logger("esnode.heat")

@@ -24,8 +24,8 @@ from collections.abc import Iterable
 from dataclasses import field
 
 from cluster.base.structs import dataclass
-from esnode.readings.limits import round_up
-from esnode.readings.thermal_severity import RISING, ThermalLevel, ThermalSample, worst_of
+from esnode.model.readings.limits import round_up
+from esnode.model.readings.thermal_severity import RISING, ThermalLevel, ThermalSample, worst_of
 
 NEVER = float("-inf")
 

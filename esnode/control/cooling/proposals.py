@@ -9,7 +9,7 @@ Each step is a separate rule with its own cooldown and audit record.
 from cluster.base.structs import dataclass
 from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.guardrails.types import THERMAL, Evidence, Proposal
-from esnode.readings.thermal_severity import ThermalSample
+from esnode.model.readings.thermal_severity import ThermalSample
 
 NO_NEW_WORK = "no-new-work"
 LESS_POWER = "less-power"

@@ -10,14 +10,14 @@ from typing import Annotated
 import msgspec
 
 from cluster.base.structs import dataclass
-from esnode.control.cooling.policy import SavedGpuThermalState
-from esnode.runtime.decoding import convert
-from esnode.runtime.state_file import (
+from esnode.base.decoding import convert
+from esnode.base.state_file import (
     NewerStateFile,
     read_document,
     set_aside_damaged,
     write_document,
 )
+from esnode.control.cooling.policy import SavedGpuThermalState
 
 FILE = "heat.json"
 """In the state directory's `control` folder."""

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from esnode.base.decoding import Finite, convert
 from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.rules import (
     HOUR_SECONDS,
@@ -21,7 +22,6 @@ from esnode.control.guardrails.rules import (
     Pause,
     RuleState,
 )
-from esnode.runtime.decoding import Finite, convert
 
 SCHEMA = "esnode.control_memory/1"
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from cluster.base.structs import replace
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.base import DeviceFault
 from esnode.drivers.drm.amd_metrics import AmdMetrics, parse_metrics, reasons_between
 from esnode.drivers.drm.cards import Card, joined_id, numa_node
@@ -35,10 +36,9 @@ from esnode.drivers.files import (
     read_text,
 )
 from esnode.drivers.pci import read_link
-from esnode.readings.gpu import EccCount, GpuIdentity, GpuProcess, GpuReading
-from esnode.readings.gpu_detail import GpuInstance
-from esnode.readings.host import Absence
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.readings.gpu import EccCount, GpuIdentity, GpuProcess, GpuReading
+from esnode.model.readings.gpu_detail import GpuInstance
+from esnode.model.readings.host import Absence
 
 ECC_SECONDS = 10.0
 """Cache lifetime of ECC counts, which need a slow firmware query per block."""

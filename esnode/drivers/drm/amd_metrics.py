@@ -14,7 +14,7 @@ import struct
 from collections.abc import Mapping
 
 from cluster.base.structs import dataclass
-from esnode.readings.gpu import THROTTLE_REASONS
+from esnode.model.readings.gpu import THROTTLE_REASONS
 
 _JOULES_PER_COUNT = 2**-16
 _ENERGY_AT = {(1, 4): 24, (1, 5): 88, (1, 6): 16, (1, 7): 24, (1, 8): 24}

@@ -11,18 +11,18 @@ from functools import partial
 from pathlib import Path
 
 from cluster.base.structs import replace
-from esnode.drivers._answers import require_answer
+from esnode.drivers.answers import require_answer
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
 from esnode.drivers.drm.cards import Card, is_asleep, list_cards
 from esnode.drivers.drm.fields import SysfsFieldReader
 from esnode.drivers.drm.vendor import Cap, Vendor
 from esnode.drivers.files import ReadFile, Unreadable, WriteFile, list_folder, read_text, write_text
 from esnode.drivers.pci import read_errors
-from esnode.readings.events import GpuEvent
-from esnode.readings.gpu import EVERYTHING, GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, round_up
+from esnode.model.readings.events import GpuEvent
+from esnode.model.readings.gpu import EVERYTHING, GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, round_up
 
 ASLEEP = "the card is suspended and reading it would wake it"
 BUSY = "cannot be set while the card is resetting or suspended"

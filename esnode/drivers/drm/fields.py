@@ -21,8 +21,8 @@ from esnode.drivers.files import (
     read_number,
 )
 from esnode.drivers.hwmon import MAX_POWER_WATTS, read_millidegrees
-from esnode.readings.gpu import GpuReading
-from esnode.readings.host import Absence
+from esnode.model.readings.gpu import GpuReading
+from esnode.model.readings.host import Absence
 
 Number = TypeVar("Number", int, float)
 

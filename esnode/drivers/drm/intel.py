@@ -16,17 +16,17 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.base.structs import replace
-from esnode.drivers.drm._highest_limits import HighestLimits
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.drm.cards import Card, joined_id, list_cards, numa_node
 from esnode.drivers.drm.clients import DrmClient, DrmClients, busiest_ratio
 from esnode.drivers.drm.fields import SysfsFieldReader, hwmon_folder, labelled, with_absence_reasons
+from esnode.drivers.drm.highest_limits import HighestLimits
 from esnode.drivers.drm.vendor import Cap
 from esnode.drivers.files import ReadFile, Unreadable, list_folder, read_text
 from esnode.drivers.pci import read_link
-from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
-from esnode.readings.gpu_detail import GpuInstance
-from esnode.readings.host import Absence
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.readings.gpu import GpuIdentity, GpuProcess, GpuReading
+from esnode.model.readings.gpu_detail import GpuInstance
+from esnode.model.readings.host import Absence
 
 DRAW_SECONDS = 0.1
 """Minimum interval for deriving draw, because the energy counter advances in steps."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from cluster.base.structs import dataclass
 from esnode.drivers.files import ReadFile, Unreadable, list_folder, parse_count, read_number
-from esnode.readings.gpu import GpuProcess
+from esnode.model.readings.gpu import GpuProcess
 
 _KFD = "class/kfd/kfd"
 _VIDEO_MEMORY = (1, 2)

@@ -4,9 +4,9 @@ from typing import Protocol
 
 from cluster.base.structs import dataclass
 from esnode.drivers.drm.cards import Card
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.gpu_detail import GpuInstance
-from esnode.readings.host import Absence
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.gpu_detail import GpuInstance
+from esnode.model.readings.host import Absence
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

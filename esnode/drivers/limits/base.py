@@ -6,8 +6,8 @@ Calls block and may hang, so each covers one device. Different devices may be ca
 from typing import Protocol
 
 from cluster.base.structs import dataclass
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 
 LOWEST_RATIO = 0.5
 """Default minimum limit, as a fraction of the maximum. Much lower limits waste energy and are

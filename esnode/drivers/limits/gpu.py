@@ -16,16 +16,16 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from cluster.base.structs import replace
-from esnode.drivers._limits_only import read_limits_only, read_range_only
-from esnode.drivers._persistence import set_persistence_mode
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
 from esnode.drivers.limits.base import LOWEST_RATIO, FoundDevices
-from esnode.readings._gpu_capabilities import LimitControl
-from esnode.readings._gpu_models import is_workstation_card
-from esnode.readings.gpu import GpuIdentity
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, LimitRange, round_up
+from esnode.drivers.limits_only import read_limits_only, read_range_only
+from esnode.drivers.persistence import set_persistence_mode
+from esnode.model.gpu_models import is_workstation_card
+from esnode.model.readings.gpu import GpuIdentity
+from esnode.model.readings.gpu_capabilities import LimitControl
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, LimitRange, round_up
 
 _Answer = TypeVar("_Answer")
 

@@ -37,8 +37,8 @@ from esnode.drivers.files import (
 )
 from esnode.drivers.limits.base import LOWEST_RATIO, FoundDevices
 from esnode.drivers.rapl import name_zone
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 
 # A top-level zone, such as "intel-rapl:0" or "intel-rapl-mmio:0", but not "intel-rapl:0:1".
 _TOP_ZONE = re.compile(r"([a-z]+-rapl(?:-[a-z]+)?):[0-9a-f]+")

@@ -11,12 +11,12 @@ import ssl
 import sysconfig
 from typing import Protocol
 
-from cluster.rack.meter import MeterState
+from cluster.power.meter import MeterState
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.files import read_file
+from esnode.base.tls import client_context
 from esnode.drivers.meters.spec import PointSpec, Secret, TlsOptions
-from esnode.inputs.errors import BadDocument
-from esnode.inputs.files import read_file
-from esnode.readings.meters import Point
-from esnode.runtime.tls import client_context
+from esnode.model.readings.meters import Point
 
 SECRET_BYTES_MAX = 4096
 NOT_AVAILABLE = "the device reports no value"

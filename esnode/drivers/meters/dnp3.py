@@ -9,10 +9,10 @@ import logging
 from dnp3py import DNP3Config, DNP3Master
 from dnp3py.core.exceptions import DNP3Error
 
-from cluster.rack.meter import MeterState
+from cluster.power.meter import MeterState
 from esnode.drivers.meters.base import MeterError, connection_error, make_point
 from esnode.drivers.meters.spec import POINTS_MAX, Dnp3Options, MeterSpec, PointSpec
-from esnode.readings.meters import Point
+from esnode.model.readings.meters import Point
 
 logging.getLogger("dnp3py").disabled = True  # it would log every poll to standard output
 

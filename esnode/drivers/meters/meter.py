@@ -13,13 +13,13 @@ from typing import TypeVar
 import trio
 
 from cluster.base.structs import replace
-from cluster.rack.meter import METERED_ACCURACY_RATIO, MeterReading, MeterState
+from cluster.power.meter import METERED_ACCURACY_RATIO, MeterReading, MeterState
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.meters import spec as specs
-from esnode.drivers.meters._currents.base import OffersCurrents
-from esnode.drivers.meters._currents.reader import CurrentReader
 from esnode.drivers.meters.base import Client, MeterError, connection_error
-from esnode.readings.meters import MeterStatus, Point
-from esnode.runtime.clock import monotonic_seconds
+from esnode.drivers.meters.currents.base import OffersCurrents
+from esnode.drivers.meters.currents.reader import CurrentReader
+from esnode.model.readings.meters import MeterStatus, Point
 
 POLL_TIMEOUTS = 5
 """A poll makes several requests, and is abandoned after this many times their timeout."""
@@ -53,7 +53,7 @@ def make_client(spec: specs.MeterSpec) -> Client:
 
 
 class NetworkMeter:
-    """A `cluster.rack.meter.Meter` that keeps its latest values."""
+    """A `cluster.power.meter.Meter` that keeps its latest values."""
 
     def __init__(
         self, spec: specs.MeterSpec, clock: Callable[[], float] = monotonic_seconds

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from pymodbus.client import ModbusTcpClient
 from pymodbus.exceptions import ModbusException
 
-from cluster.rack.meter import MeterState
+from cluster.power.meter import MeterState
 from esnode.drivers.meters.base import MeterError, make_point
 from esnode.drivers.meters.spec import MeterSpec, ModbusOptions, PointSpec
-from esnode.readings.meters import Point
+from esnode.model.readings.meters import Point
 
 logging.getLogger("pymodbus").setLevel(logging.CRITICAL)  # it would log every failed poll
 

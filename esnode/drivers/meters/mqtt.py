@@ -18,7 +18,8 @@ from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.reasoncodes import ReasonCode
 
 from cluster.base.structs import replace
-from cluster.rack.meter import MeterState
+from cluster.power.meter import MeterState
+from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.drivers.meters.base import (
     MeterError,
     lookup,
@@ -28,8 +29,7 @@ from esnode.drivers.meters.base import (
     tls_context,
 )
 from esnode.drivers.meters.spec import POINTS_MAX, MeterSpec, MqttOptions, PointSpec
-from esnode.readings.meters import Point
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.model.readings.meters import Point
 
 logging.getLogger("paho").setLevel(logging.CRITICAL)  # it would log every failed connection
 

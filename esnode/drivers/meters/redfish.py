@@ -9,8 +9,9 @@ import json
 
 import httpx
 
-from cluster.rack.meter import MeterState
-from esnode.drivers.meters._currents.redfish import RedfishCurrentClient
+from cluster.power.meter import MeterState
+from esnode.base.clock import monotonic_seconds
+from esnode.base.http_deadline import DeadlineTransport
 from esnode.drivers.meters.base import (
     MeterError,
     connection_error,
@@ -19,11 +20,10 @@ from esnode.drivers.meters.base import (
     reveal,
     tls_context,
 )
+from esnode.drivers.meters.currents.redfish import RedfishCurrentClient
 from esnode.drivers.meters.redfish_resources import find_pdus, find_server, power_paths, watts_of
 from esnode.drivers.meters.spec import MeterSpec, PointSpec, RedfishOptions
-from esnode.readings.meters import Point
-from esnode.runtime.clock import monotonic_seconds
-from esnode.runtime.http_deadline import DeadlineTransport
+from esnode.model.readings.meters import Point
 
 BODY_BYTES_MAX = 1 << 20
 LINK_CHARACTERS_MAX = 256

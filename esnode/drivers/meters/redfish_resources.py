@@ -8,7 +8,7 @@ reading. A *chassis* is any enclosure: a server, but also a part of one or a rac
 import re
 from collections.abc import Callable, Iterator
 
-from cluster.rack.meter import MeterState
+from cluster.power.meter import MeterState
 from esnode.drivers.meters.base import MeterError, lookup, number_of
 
 ROOT = "/redfish/v1/"

@@ -11,12 +11,12 @@ from itertools import islice
 from gufo import snmp
 from gufo.snmp.sync import SnmpSession
 
-from cluster.rack.meter import MeterState
-from esnode.drivers.meters._currents.snmp import SnmpCurrentClient
+from cluster.power.meter import MeterState
 from esnode.drivers.meters.base import MeterError, make_point, number_of, reveal
+from esnode.drivers.meters.currents.snmp import SnmpCurrentClient
 from esnode.drivers.meters.presets import ENTERPRISES, PRESETS, Rows
 from esnode.drivers.meters.spec import POINTS_MAX, MeterSpec, PointSpec, SnmpOptions
-from esnode.readings.meters import Point
+from esnode.model.readings.meters import Point
 
 AUTH_KEYS = {
     "md5": snmp.Md5Key,

@@ -24,7 +24,7 @@ from esnode.drivers.nvml.fields import (
     to_hertz,
 )
 from esnode.drivers.nvml.identity import is_power_usage_averaged
-from esnode.readings.gpu import THROTTLE_REASONS, GpuIdentity
+from esnode.model.readings.gpu import THROTTLE_REASONS, GpuIdentity
 
 _RECOVERY_ACTION = (230, 0)
 """NVML_FI_DEV_GET_GPU_RECOVERY_ACTION, which older bindings lack."""

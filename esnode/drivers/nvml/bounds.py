@@ -7,7 +7,7 @@ is NVIDIA's name for the distance to the maximum operating temperature.
 import pynvml
 
 from esnode.drivers.nvml.fields import NvmlFieldReader, Values, from_milli, to_float, to_hertz
-from esnode.readings.gpu import DEFAULT_MEMORY_LIMIT_CELSIUS, GpuIdentity
+from esnode.model.readings.gpu import DEFAULT_MEMORY_LIMIT_CELSIUS, GpuIdentity
 
 _ABSOLUTE_CELSIUS = range(60, 131)
 """A memory threshold outside this range is unset, or an offset from T.Limit."""

@@ -18,16 +18,16 @@ from uuid import UUID
 import pynvml
 
 from cluster.base.structs import dataclass
-from esnode.drivers.nvml._older_functions import older_fabric_info
-from esnode.drivers.nvml._repairs import read_pending_repair, read_unrepairable
 from esnode.drivers.nvml.faults import name_code
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, UnsupportedFields
 from esnode.drivers.nvml.gpm import Sampler, activity_of
 from esnode.drivers.nvml.identity import MODULE_POWER
 from esnode.drivers.nvml.links import LinkCache, read_links
 from esnode.drivers.nvml.mig import read_instances
-from esnode.readings.gpu_detail import GpuDetail, GpuFabric, GpuNeighbour, PcieErrors
-from esnode.readings.host import Absence
+from esnode.drivers.nvml.older_functions import older_fabric_info
+from esnode.drivers.nvml.repairs import read_pending_repair, read_unrepairable
+from esnode.model.readings.gpu_detail import GpuDetail, GpuFabric, GpuNeighbour, PcieErrors
+from esnode.model.readings.host import Absence
 
 NEIGHBOUR_READS = 60
 """Number of reads for which GPU topology is cached; only a reboot changes it."""

@@ -21,17 +21,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers._call_stats import NVML_CALLS
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
+from esnode.drivers.call_stats import NVML_CALLS
 from esnode.drivers.calls import DeviceCalls
-from esnode.drivers.nvml._suspended import SUSPENDED, SuspendedGpus, suspended_reading
 from esnode.drivers.nvml.errors import DeviceGone
+from esnode.drivers.nvml.suspended import SUSPENDED, SuspendedGpus, suspended_reading
 from esnode.drivers.pci import device_folder, read_errors, read_link
-from esnode.readings.events import GpuEvent
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.limits import EnforcedLimit
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.readings.events import GpuEvent
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.limits import EnforcedLimit
 
 if TYPE_CHECKING:
     from esnode.drivers.nvml.session import Session

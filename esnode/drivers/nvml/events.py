@@ -13,10 +13,10 @@ from collections.abc import Mapping
 import pynvml
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable
-from esnode.drivers.nvml._older_functions import wait_for_event
 from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gone
-from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
+from esnode.drivers.nvml.older_functions import wait_for_event
+from esnode.model.readings.events import RECOVERY_ACTION, XID, GpuEvent
 
 BATCH_MAX = 256
 """Maximum events per call, so that a flood cannot hold the session open."""

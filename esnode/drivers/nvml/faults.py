@@ -5,7 +5,7 @@ import pynvml
 from cluster.base import system
 from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.nvml.errors import DeviceGone
-from esnode.readings.codes import ReasonCode
+from esnode.model.codes import ReasonCode
 
 UNSUPPORTED_CODES = frozenset(
     {

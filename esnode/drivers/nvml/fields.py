@@ -16,9 +16,9 @@ from typing import Any, ParamSpec, TypeVar
 import pynvml
 
 from cluster.base.structs import replace
-from esnode.drivers._call_stats import NVML_CALLS
+from esnode.drivers.call_stats import NVML_CALLS
 from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gone
-from esnode.readings.host import Absence
+from esnode.model.readings.host import Absence
 
 REPROBE_READS = 60
 """Reads before an unsupported value is retried: five minutes at the default interval.

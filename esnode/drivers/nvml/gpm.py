@@ -12,7 +12,7 @@ from contextlib import suppress
 import pynvml
 
 from esnode.drivers.nvml.fields import NvmlFieldReader
-from esnode.readings.gpu_detail import Activity
+from esnode.model.readings.gpu_detail import Activity
 
 _RATIOS = {
     "graphics": 1,

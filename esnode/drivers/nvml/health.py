@@ -13,7 +13,7 @@ import pynvml
 from cluster.base.structs import replace
 from esnode.drivers.nvml.fields import NvmlFieldReader, Values
 from esnode.drivers.nvml.identity import PRE_AMPERE
-from esnode.readings.gpu import EccCount, GpuIdentity
+from esnode.model.readings.gpu import EccCount, GpuIdentity
 
 _ERRORS = (
     ("corrected", pynvml.NVML_MEMORY_ERROR_TYPE_CORRECTED),

@@ -6,7 +6,7 @@ A *superchip* is a module that combines a Grace CPU with GPUs, such as the GH200
 import pynvml
 
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, UnsupportedFields
-from esnode.readings.gpu import GpuIdentity
+from esnode.model.readings.gpu import GpuIdentity
 
 _ARCHITECTURE_NAMES = {
     pynvml.NVML_DEVICE_ARCH_KEPLER: "kepler",

@@ -14,8 +14,8 @@ import pynvml
 
 from cluster.base.structs import dataclass
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader
-from esnode.readings.gpu_detail import ACTIVE, SWITCH, GpuLink
-from esnode.readings.host import Absence
+from esnode.model.readings.gpu_detail import ACTIVE, SWITCH, GpuLink
+from esnode.model.readings.host import Absence
 
 FACTS_READS = 60
 """Number of reads for which a link's version and peer are cached."""

@@ -15,8 +15,8 @@ import pynvml
 from cluster.base.structs import replace
 from esnode.drivers.nvml.faults import describe, raise_if_gone
 from esnode.drivers.nvml.fields import NvmlFieldReader
-from esnode.readings.gpu import EccCount
-from esnode.readings.gpu_detail import ComputeInstance, GpuInstance
+from esnode.model.readings.gpu import EccCount
+from esnode.model.readings.gpu_detail import ComputeInstance, GpuInstance
 
 _MEBIBYTE = 1 << 20
 _GIBIBYTE = 1 << 30

@@ -9,9 +9,9 @@ from typing import Any
 
 import pynvml
 
-from esnode.drivers.nvml._older_functions import older_process_lists
 from esnode.drivers.nvml.fields import NvmlFieldReader
-from esnode.readings.gpu import GpuProcess
+from esnode.drivers.nvml.older_functions import older_process_lists
+from esnode.model.readings.gpu import GpuProcess
 
 ReadName = Callable[[int], str | None]
 """Gives a process's name, or ``None`` for one that is gone or not visible."""

@@ -16,18 +16,12 @@ from typing import TypeVar
 import pynvml
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers._answers import has_sensor_values, require_answer
-from esnode.drivers._call_stats import NVML_CALLS
-from esnode.drivers._persistence import PersistenceRefused
+from esnode.base.clock import monotonic_seconds
+from esnode.drivers.answers import has_sensor_values, require_answer
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
+from esnode.drivers.call_stats import NVML_CALLS
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.clocks import ClockLimitRefused
-from esnode.drivers.nvml._capabilities import (
-    are_owners_hidden,
-    check_driver_age,
-    read_limit_control,
-)
-from esnode.drivers.nvml._refresh import refreshed
 from esnode.drivers.nvml.activity import (
     _read_core_utilization,
     read_clocks,
@@ -41,6 +35,11 @@ from esnode.drivers.nvml.activity import (
     violation_fields,
 )
 from esnode.drivers.nvml.bounds import read_limit_range
+from esnode.drivers.nvml.capabilities import (
+    are_owners_hidden,
+    check_driver_age,
+    read_limit_control,
+)
 from esnode.drivers.nvml.detail import DetailCache, read_detail
 from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.nvml.events import EventSet
@@ -59,14 +58,15 @@ from esnode.drivers.nvml.library import (
     take_replacement,
 )
 from esnode.drivers.nvml.processes import ReadName, read_processes
+from esnode.drivers.nvml.refresh import refreshed
 from esnode.drivers.nvml.slow_fields import CACHE_SECONDS, SlowFieldCache
-from esnode.readings._busy_driver import BusyDriverCheck
-from esnode.readings.events import GpuEvent
-from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, round_up
-from esnode.runtime.clock import monotonic_seconds
+from esnode.drivers.persistence import PersistenceRefused
+from esnode.model.readings.busy_driver import BusyDriverCheck
+from esnode.model.readings.events import GpuEvent
+from esnode.model.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, round_up
 
 IDENTITY_ROUNDS = 60
 """Number of discoveries for which an identity is cached; reading it takes 12 calls."""

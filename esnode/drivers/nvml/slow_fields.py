@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass
-from esnode.drivers.nvml._capabilities import read_driver_model
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.nvml.activity import (
     _read_video_utilization,
     read_bar1,
@@ -17,6 +17,7 @@ from esnode.drivers.nvml.activity import (
     read_violations,
 )
 from esnode.drivers.nvml.bounds import read_highest_clocks, read_limit_range, read_thresholds
+from esnode.drivers.nvml.capabilities import read_driver_model
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, Values
 from esnode.drivers.nvml.health import (
     _read_volatile_errors,
@@ -27,9 +28,8 @@ from esnode.drivers.nvml.health import (
     read_modes,
     read_pcie,
 )
-from esnode.readings.gpu import GpuIdentity
-from esnode.readings.host import Absence
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.readings.gpu import GpuIdentity
+from esnode.model.readings.host import Absence
 
 CACHE_SECONDS = 4.5
 """Cache lifetime, just under the default collection interval.

@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 from cluster.base.structs import dataclass
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 
 BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 

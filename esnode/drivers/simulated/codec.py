@@ -7,8 +7,8 @@ from typing import TypeVar, cast
 import msgspec
 
 from cluster.base.structs import dataclass
+from esnode.base.decoding import convert, parse_object
 from esnode.drivers.simulated.machine import EVENT_NAMES, Event, Machine
-from esnode.runtime.decoding import convert, parse_object
 
 FORMAT_VERSION = 1
 """Covers state and history. Readers reject other versions."""

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass
-from esnode.inputs.errors import BadDocument, shortened
-from esnode.inputs.table import parse_table
+from esnode.base.inputs.errors import BadDocument, shortened
+from esnode.base.inputs.table import parse_table
 
 _WATTS_MAX = 10_000
 _COLUMNS_MAX = 2048

@@ -17,9 +17,9 @@ from esnode.drivers.simulated.physics import (
     performance_ratio,
 )
 from esnode.drivers.simulated.slices import Slice, slices_of
-from esnode.readings._gpu_models import GPUS_PER_MODULE
-from esnode.readings.gpu import EccCount
-from esnode.readings.gpu_detail import (
+from esnode.model.gpu_models import GPUS_PER_MODULE
+from esnode.model.readings.gpu import EccCount
+from esnode.model.readings.gpu_detail import (
     ACTIVE,
     SWITCH,
     Activity,
@@ -31,7 +31,7 @@ from esnode.readings.gpu_detail import (
     GpuNeighbour,
     PcieErrors,
 )
-from esnode.readings.host import Absence
+from esnode.model.readings.host import Absence
 
 SWITCHES = 4
 """NVSwitches of a chassis, which share the links of each GPU."""

@@ -37,12 +37,12 @@ from esnode.drivers.simulated.physics import (
 from esnode.drivers.simulated.readout import identify, read_limit, read_out
 from esnode.drivers.simulated.sensors import IDEAL, GpuSensors, Sensors, SimulatedMeter
 from esnode.drivers.simulated.store import NoMachine, Store, StoreFailed
-from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit
-from esnode.readings.power import SupplyReading
+from esnode.model.readings.events import RECOVERY_ACTION, XID, GpuEvent
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit
+from esnode.model.readings.power import SupplyReading
 
 EVENTS_POLL_SECONDS = 0.5
 

@@ -1,6 +1,6 @@
 """Catalog of simulated GPU models. Figures without a source are marked as fitted.
 
-Names and power limits come from `esnode.readings._gpu_models`.
+Names and power limits come from `esnode.model.gpu_models`.
 """
 
 import hashlib
@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings._gpu_models import MODELS
+from esnode.model.gpu_models import MODELS
 
 MEBIBYTE = 1024 * 1024
 MEGAHERTZ = 1_000_000.0

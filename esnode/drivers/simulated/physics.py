@@ -29,7 +29,7 @@ from esnode.drivers.simulated.parts import (
     GpuModel,
     board_variation,
 )
-from esnode.readings.interpolation import interpolate
+from esnode.model.interpolation import interpolate
 
 POWER_AVERAGE_SECONDS = 1.0
 """The lag of the averaged power field (Ampere and later, but for GA100)."""

@@ -20,10 +20,10 @@ from esnode.drivers.simulated.physics import (
     throttle_reasons,
     utilization_ratio,
 )
-from esnode.readings._gpu_models import GPUS_PER_MODULE
-from esnode.readings.gpu import SW_POWER_CAP, EccCount, GpuIdentity, GpuProcess, GpuReading
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, round_up
+from esnode.model.gpu_models import GPUS_PER_MODULE
+from esnode.model.readings.gpu import SW_POWER_CAP, EccCount, GpuIdentity, GpuProcess, GpuReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, round_up
 
 PCIE_LINK_WIDTH = 16
 MEMORY_LOAD_CELSIUS = 6.0

@@ -8,8 +8,8 @@ import random
 from collections import deque
 
 from cluster.base.structs import dataclass
-from esnode.inputs.errors import BadValue, shortened
-from esnode.inputs.quantities import parse_ratio, parse_seconds, parse_watts
+from esnode.base.inputs.errors import BadValue, shortened
+from esnode.base.inputs.quantities import parse_ratio, parse_seconds, parse_watts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,8 +10,8 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
+from esnode.base.inputs.table import read_table
 from esnode.drivers.simulated.machine import SweepPoint
-from esnode.inputs.table import read_table
 
 _Positive = Annotated[float, msgspec.Meta(ge=1e-9, le=1e12)]
 

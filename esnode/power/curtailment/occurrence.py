@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from esnode.readings.schemas.limits import RackLimitReport
+from esnode.model.documents.limits import RackLimitReport
 
 _POINTS_MAX = 600
 _CAUSES_MAX = 8

@@ -9,11 +9,11 @@ from datetime import date, datetime, time, timedelta, tzinfo
 from typing import NamedTuple
 
 from cluster.identity.limit_records import DAY_SECONDS, Period
-from esnode.inputs.errors import BadValue, shortened
-from esnode.inputs.quantities import parse_seconds
-from esnode.inputs.times import ZonedTime, parse_time
-from esnode.power.admin.errors import PowerCommandError
-from esnode.runtime.times import utc_text
+from esnode.base.inputs.errors import BadValue, shortened
+from esnode.base.inputs.quantities import parse_seconds
+from esnode.base.inputs.times import ZonedTime, parse_time
+from esnode.base.times import utc_text
+from esnode.power.budgets.errors import PowerCommandError
 
 _SECONDS_MIN = 10
 _DAYS_MAX = 1826

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from fractions import Fraction
 from typing import NamedTuple
 
-from cluster.rack.domain_ids import domain_argument
-from cluster.rack.fair_share import split
-from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.power.domain_ids import domain_argument
+from cluster.power.fair_share import split
+from cluster.power.ledger.domain_config import DomainConfig
 
 
 class RackTarget(NamedTuple):

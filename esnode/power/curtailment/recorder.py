@@ -18,30 +18,30 @@ import structlog
 import trio
 
 from cluster.base.files import atomic_write
-from cluster.rack._feeds import FALLBACK_ID
-from cluster.rack.conditions import Condition, ConditionKind
-from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.limit_schedule import RackLimit, Window, current_window
-from cluster.rack.units import PowerDomainId
-from esnode.power.controller import PowerController
+from cluster.power.domain_ids import domain_argument, domain_kind, is_rack_domain
+from cluster.power.feeds import FALLBACK_ID
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.limit_schedule import RackLimit, Window, current_window
+from cluster.power.units import PowerDomainId
+from cluster.status.conditions import Condition, ConditionKind
+from esnode.base.beat import next_snapshot
+from esnode.base.thread_pools import thread_pool
+from esnode.base.times import utc_text
+from esnode.model.codes import EventCode, EventMessage
+from esnode.model.domain_draw import complete_watts
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
-from esnode.power.report._domain.members import scoped_to
+from esnode.power.node.controller import PowerController
+from esnode.power.node.view import _rack_draw_of, observable_configs, power_status_of
+from esnode.power.report.domain.members import scoped_to
 from esnode.power.report.status_limits import (
     check_caps_within_limit,
     check_draw_within_limit,
     describe_limit,
 )
 from esnode.power.report.status_rack import _draw_of, describe_domain
-from esnode.power.view import _rack_draw_of, observable_configs, power_status_of
-from esnode.readings._domain_draw import complete_watts
-from esnode.readings.codes import EventCode, EventMessage
-from esnode.runtime._beat import next_snapshot
-from esnode.runtime._thread_pools import thread_pool
-from esnode.runtime.times import utc_text
 
 if TYPE_CHECKING:
-    from esnode.readings.schemas.limits import LimitInForce
+    from esnode.model.documents.limits import LimitInForce
 
 _log = structlog.get_logger("esnode.power")
 

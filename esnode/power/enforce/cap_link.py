@@ -20,16 +20,16 @@ Invariant: the core learns of a cap only from a poll of the devices, never from 
 from collections.abc import Callable
 
 from cluster.base.structs import dataclass, replace
-from cluster.rack.actuator import Actuator
-from cluster.rack.power import RackPower
-from cluster.rack.power_effects import Effect, SetCap
-from cluster.rack.regulator import BudgetControl
-from cluster.rack.rows import PowerDemand
+from cluster.power.actuator import Actuator
+from cluster.power.effects import Effect, SetCap
+from cluster.power.rack_power import RackPower
+from cluster.power.regulator import BudgetControl
+from cluster.power.rows import PowerDemand
+from esnode.model.readings.snapshot import Snapshot
 from esnode.power.enforce.cap_writer import CapWriter
-from esnode.power.plan._policy import CapPolicy
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.readings.snapshot import Snapshot
+from esnode.power.plan.policy import CapPolicy
 
 REBALANCE_SECONDS = 1.0
 """The longest time between two splits of an unchanged cap."""

@@ -15,7 +15,11 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass
-from esnode.inputs.errors import shortened_list
+from esnode.base.inputs.errors import shortened_list
+from esnode.model.codes import ReasonCode
+from esnode.model.readings.busy_driver import BusyDriverCheck
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import UNLISTED, UNSUPPORTED, EnforcedLimit, Limit
 from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.enforce.setter import (
     LimitsRead,
@@ -38,10 +42,6 @@ from esnode.power.plan.external_writers import (
     Finding,
     LimitContested,
 )
-from esnode.readings._busy_driver import BusyDriverCheck
-from esnode.readings.codes import ReasonCode
-from esnode.readings.host import Absence
-from esnode.readings.limits import UNLISTED, UNSUPPORTED, EnforcedLimit, Limit
 
 log = structlog.get_logger("esnode.power")
 

@@ -15,9 +15,9 @@ from pathlib import Path
 import msgspec
 import trio
 
+from esnode.base.beat import next_snapshot
 from esnode.power.enforce.boot_records import has_budget_limits, read_gate
 from esnode.power.plan.originals import OriginalLimits, OriginalRecord
-from esnode.runtime._beat import next_snapshot
 
 _FILE = "original-limits.json"
 _BLOCK_BYTES = 4096

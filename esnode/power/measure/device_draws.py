@@ -15,15 +15,15 @@ from math import inf
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass
-from esnode.power.capacity._hold_rule import held_demand
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.totals import sum_if_complete
+from esnode.power.forecast.hold_rule import held_demand
 from esnode.power.measure.compliance import ComplianceMonitor
-from esnode.power.measure.demand._gang_balance import GangBalance
-from esnode.power.measure.demand._gpu_uses import GpuUse
-from esnode.power.measure.demand._hold import HOLD_SECONDS, STEP_WATTS, DemandHold
+from esnode.power.measure.demand.gang_balance import GangBalance
+from esnode.power.measure.demand.gpu_uses import GpuUse
+from esnode.power.measure.demand.hold import HOLD_SECONDS, STEP_WATTS, DemandHold
 from esnode.power.measure.demand.serving_reserve import ReserveRequest, ReserveView
 from esnode.power.measure.settling import SettleTimeTracker
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.totals import sum_if_complete
 
 POLL_AGE_SECONDS_MAX = 2.0
 """Fall back to the snapshot when the last poll is older than this."""

@@ -5,8 +5,8 @@ from enum import Enum
 import msgspec
 
 from cluster.base.structs import dataclass
+from esnode.model.readings.power import METER_AGE_SECONDS_MAX
 from esnode.power.measure.node_estimate.estimator import DrawEstimate, LoadEvidence
-from esnode.readings.power import METER_AGE_SECONDS_MAX
 
 
 class MeterState(Enum):

@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from esnode.power.measure._frozen_meter import FreezeDetector
+from esnode.model.readings.power import METER_AGE_SECONDS_MAX
+from esnode.model.readings.snapshot import NodePower, PowerState
+from esnode.power.measure.frozen_meter import FreezeDetector
 from esnode.power.measure.meter_verdict import HeldValue, MeterState, MeterVerdict
 from esnode.power.measure.node_estimate.estimator import STEADY_RATIO, DevicesDraw, DrawEstimator
 from esnode.power.measure.supply import Chassis
-from esnode.readings.power import METER_AGE_SECONDS_MAX
-from esnode.readings.snapshot import NodePower, PowerState
 
 LATE_METER_SECONDS = 65.0
 """Most meters show a change of the load within this time, even those that average a minute."""

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from math import ceil
 
 from cluster.base.structs import dataclass
-from esnode.readings.limits import EnforcedLimit
+from esnode.model.readings.limits import EnforcedLimit
 
 SEEN_MAX = 256
 """Number of reductions retained."""

@@ -6,17 +6,17 @@ power supplies.
 """
 
 from cluster.base.structs import dataclass
-from esnode.power.measure.device_draws import DeviceLoad
-from esnode.power.measure.supply import Efficiency
-from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
-from esnode.readings._clock_causes import (
+from esnode.model.readings.clock_causes import (
     core_clock_hertz,
     core_clock_max_hertz,
     is_idle,
     is_power_throttled,
 )
-from esnode.readings._gpu_capabilities import LimitControl
-from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.model.readings.gpu_capabilities import LimitControl
+from esnode.model.readings.snapshot import GpuState, Snapshot
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 
 FRESH_SECONDS = 2.0
 """Maximum age for meter and device readings to count as simultaneous."""

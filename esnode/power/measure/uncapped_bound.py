@@ -7,10 +7,10 @@ load with `power_rest_watts`.
 
 from collections.abc import Container, Mapping
 
-from esnode.power.capacity._assumptions import SUPPLY_EFFICIENCY_RATIO
+from esnode.model.readings.gpu_problem import GpuProblem
+from esnode.power.forecast.assumptions import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.measure.uncapped_estimate import MARGIN_RATIO, UncappedLoadEstimator
-from esnode.readings._gpu_problem import GpuProblem
 
 EFFICIENCY = Efficiency(points=((0, SUPPLY_EFFICIENCY_RATIO),))
 """The default efficiency."""

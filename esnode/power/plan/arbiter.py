@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from enum import IntEnum
 
 from cluster.base.structs import dataclass
-from esnode.readings.limits import LimitRange
+from esnode.model.readings.limits import LimitRange
 
 
 class ClaimSource(IntEnum):

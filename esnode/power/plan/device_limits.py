@@ -13,12 +13,13 @@ devices' reductions to settle. Limits that use only part of the cap are reported
 from functools import lru_cache
 
 from cluster.base.structs import replace
+from esnode.model.readings.limits import Limit
 from esnode.power.measure.supply import Efficiency
 from esnode.power.measure.uncapped_bound import (
     EFFICIENCY,
 )
-from esnode.power.plan._device_views import DeviceViews
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
+from esnode.power.plan.device_views import DeviceViews
 from esnode.power.plan.external_writers import SETTLE_SECONDS, ExternalWriters
 from esnode.power.plan.rejected_raises import PROBE_WATTS
 from esnode.power.plan.split import (
@@ -26,7 +27,6 @@ from esnode.power.plan.split import (
     split,
     split_equally,
 )
-from esnode.readings.limits import Limit
 
 _STEP_WATTS_MIN = 25
 """The smallest partial raise that is worth a write."""

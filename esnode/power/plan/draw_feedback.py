@@ -13,21 +13,21 @@ from math import ceil, inf
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
-from cluster.rack.meter import AGE_SECONDS_MAX
-from esnode.power.measure._rack_share import NodeLine, RackShare
+from cluster.power.meter import AGE_SECONDS_MAX
+from esnode.model.documents.power import NodeMeterStatus
+from esnode.model.feedback import RACK_METER, UNCONFIRMED, FeedbackSource
+from esnode.model.readings.snapshot import Snapshot
+from esnode.model.totals import sum_if_complete
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import LATE_METER_SECONDS, NodeMeterCheck
+from esnode.power.measure.rack_share import NodeLine, RackShare
 from esnode.power.measure.snapshot_loads import NodeDraw, node_draw
 from esnode.power.measure.supply import Chassis
-from esnode.power.plan._reserve_learner import ReserveLearner
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings._feedback import RACK_METER, UNCONFIRMED, FeedbackSource
-from esnode.readings.schemas.power import NodeMeterStatus
-from esnode.readings.snapshot import Snapshot
-from esnode.readings.totals import sum_if_complete
+from esnode.power.plan.reserve_learner import ReserveLearner
 
 if TYPE_CHECKING:
-    from esnode.power.measure._rack_sample import RackSample
+    from esnode.power.measure.rack_sample import RackSample
 
 _UNCONFIRMED_RATIO = 1.02
 """A smaller difference between the meter and the bound on the draw is not worth a message."""

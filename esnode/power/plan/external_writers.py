@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from dataclasses import field
 
 from cluster.base.structs import dataclass
-from esnode.readings.limits import EnforcedLimit, LimitRefused
+from esnode.model.readings.limits import EnforcedLimit, LimitRefused
 
 CORRECTIONS_MAX = 3
 """How often a higher limit is reverted before the device counts as contested."""

@@ -13,8 +13,9 @@ from collections.abc import Callable, Iterable, Mapping
 from math import ceil, exp
 from typing import Protocol
 
-from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
-from esnode.power.measure.demand._gpu_uses import gpu_uses, model_digest
+from cluster.power.rows import GAIN_RATIO_MIN, PowerDemand
+from esnode.model.readings.snapshot import Snapshot
+from esnode.power.measure.demand.gpu_uses import gpu_uses, model_digest
 from esnode.power.measure.snapshot_loads import (
     NodeDraw,
     _gpus_with_unknown_limit,
@@ -24,7 +25,6 @@ from esnode.power.measure.snapshot_loads import (
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.power.plan.split import NodePart, maximum_watts
-from esnode.readings.snapshot import Snapshot
 
 _LEVEL_SECONDS = 4.0
 """The time constant with which the fair level is averaged."""

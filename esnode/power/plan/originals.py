@@ -18,7 +18,7 @@ from dataclasses import field
 from math import inf
 
 from cluster.base.structs import dataclass
-from esnode.readings.limits import LimitRange
+from esnode.model.readings.limits import LimitRange
 
 _STALE_READ_SECONDS = 3.0
 """Concurrent polls can deliver a replaced limit this late."""

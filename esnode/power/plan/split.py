@@ -12,8 +12,8 @@ from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 
 from cluster.base.structs import dataclass
+from esnode.model.readings.limits import Limit, LimitRange
 from esnode.power.measure.supply import Chassis, round_up
-from esnode.readings.limits import Limit, LimitRange
 
 DEADBAND_RATIO = 0.03
 """Fraction of a device's range: 15 W for 200 to 700 W. Demand jitters every second, and writing

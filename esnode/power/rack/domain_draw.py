@@ -11,10 +11,10 @@ from collections.abc import Mapping
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.nesting import contained_racks, rack_of_slot
-from cluster.rack.meter import (
+from cluster.power.domain_ids import is_rack_domain
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.nesting import contained_racks, rack_of_slot
+from cluster.power.meter import (
     AGE_SECONDS_MAX,
     MeteredDraw,
     MeterReading,
@@ -22,8 +22,8 @@ from cluster.rack.meter import (
     check_plausible,
     sum_of_nodes,
 )
-from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from cluster.rack.units import PowerDomainId
+from cluster.power.rebalancing import ROW_ALIVE_SECONDS
+from cluster.power.units import PowerDomainId
 from esnode.power.rack.rack_state import RackStateCache
 
 READERS = 2

@@ -30,7 +30,7 @@ from cluster.base.errors import Malformed
 from cluster.base.files import node_folder, sync_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.state import (
+from cluster.power.ledger.state import (
     BudgetTaken,
     LedgerEntry,
     LedgerSnapshot,
@@ -39,8 +39,8 @@ from cluster.rack.ledger.state import (
     Started,
     replay,
 )
-from cluster.rack.ledger.state_wire import decode_entry, encode_entry
-from cluster.rack.units import PowerDomainId
+from cluster.power.ledger.state_wire import decode_entry, encode_entry
+from cluster.power.units import PowerDomainId
 from esnode.power.gate import FOLDER
 
 KIND = "power-ledger"

@@ -14,20 +14,21 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.rack.conditions import Condition, ConditionKind
-from cluster.rack.domain_ids import rack_domain_id
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.meter import MeterReport, MeterState
-from cluster.rack.model import NodeState
-from esnode.metrics.model import MeterStats
-from esnode.power._currents.gauges import MeteredPdu, metered_pdus
-from esnode.power._currents.mismatch import MismatchMonitor, fresh_draws
-from esnode.power._currents.nameplate import nameplate_conflicts
-from esnode.power._currents.overload import OverloadMonitor
-from esnode.power._wiring.signed import NO_WIRING, signed_wiring
-from esnode.power.measure._rack_sample import RackSample, sample_rack
-from esnode.power.measure.external_meters._current_reports import CurrentReporter
+from cluster.power.domain_ids import rack_domain_id
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.meter import MeterReport, MeterState
+from cluster.status.conditions import Condition, ConditionKind
+from cluster.status.model import NodeState
+from esnode.model.feedback import RACK_METER
+from esnode.model.readings.power import ChassisPowerReading
+from esnode.model.readings.sample import Reading, Sample
+from esnode.model.readings.snapshot import Snapshot
+from esnode.power.currents.gauges import MeteredPdu, metered_pdus
+from esnode.power.currents.mismatch import MismatchMonitor, fresh_draws
+from esnode.power.currents.nameplate import nameplate_conflicts
+from esnode.power.currents.overload import OverloadMonitor
 from esnode.power.measure.external_meters.cluster_draw import cluster_watts
+from esnode.power.measure.external_meters.current_reports import CurrentReporter
 from esnode.power.measure.external_meters.pue import compute_pue, sum_of_role
 from esnode.power.measure.external_meters.rack_total import (
     RackNode,
@@ -35,20 +36,19 @@ from esnode.power.measure.external_meters.rack_total import (
     RackTotalTracker,
     aged,
 )
-from esnode.power.rack._meter_memory import MeterMemory, StoredReader
+from esnode.power.measure.rack_sample import RackSample, sample_rack
 from esnode.power.rack.domain_draw import READERS
+from esnode.power.rack.meter_memory import MeterMemory, StoredReader
 from esnode.power.rack.rack_state import RackStateCache
 from esnode.power.report.domain_total import domain_total
-from esnode.readings._feedback import RACK_METER
-from esnode.readings.power import ChassisPowerReading
-from esnode.readings.sample import Reading, Sample
-from esnode.readings.snapshot import Snapshot
+from esnode.power.wiring.signed import NO_WIRING, signed_wiring
+from esnode.telemetry.metrics.model import MeterStats
 
 if TYPE_CHECKING:
     from cluster.node.host import ClusterHost
-    from cluster.rack.units import PowerDomainId
+    from cluster.power.units import PowerDomainId
+    from esnode.model.readings.meters import MeterStatus, Pue
     from esnode.power.measure.external_meters.poller import MeterPoller
-    from esnode.readings.meters import MeterStatus, Pue
 
 HELD = (
     "the emergency throttle stays while a load that the failed meters showed may not fit; to "

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
-from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.power.domain_ids import domain_argument, is_rack_domain
+from cluster.power.ledger.domain_config import DomainConfig
 
 if TYPE_CHECKING:
     from cluster.membership.roster import Roster

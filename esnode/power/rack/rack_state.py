@@ -10,36 +10,36 @@ from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
+from cluster.base.members import MemberState
 from cluster.base.structs import replace
 from cluster.node.member_state import state_of
-from cluster.rack._feeds import FeedReading, newest_readings
-from cluster.rack._highest_draw import Maxima
-from cluster.rack._minute_account import PooledDraw
-from cluster.rack._recent_caps import ReportedCap
-from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
-from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
-from cluster.rack.ledger.nesting import contained_racks
-from cluster.rack.ledger.rack_report import NodeLoad, RackReport
-from cluster.rack.limit_schedule import RackLimit, levels, rack_limits
-from cluster.rack.meter import AGE_SECONDS_MAX, MeteredDraw
-from cluster.rack.model import NodeState
-from cluster.rack.rack_exchange import RELAY_SECONDS
-from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from cluster.rack.rows import AccountReport
-from cluster.rack.units import WATTS_MAX, Epoch, PowerDomainId
-from cluster.rack.wire import decode_meters, encode_meters
+from cluster.power.domain_ids import domain_argument, is_rack_domain
+from cluster.power.feeds import FeedReading, newest_readings
+from cluster.power.highest_draw import Maxima
+from cluster.power.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.power.ledger.nesting import contained_racks
+from cluster.power.ledger.rack_report import NodeLoad, RackReport
+from cluster.power.limit_schedule import RackLimit, levels, rack_limits
+from cluster.power.meter import AGE_SECONDS_MAX, MeteredDraw
+from cluster.power.minute_account import PooledDraw
+from cluster.power.rack_exchange import RELAY_SECONDS
+from cluster.power.rebalancing import ROW_ALIVE_SECONDS
+from cluster.power.recent_caps import ReportedCap
+from cluster.power.rows import AccountReport
+from cluster.power.units import WATTS_MAX, Epoch, PowerDomainId
+from cluster.status.conditions import GATE_CLOSED_PREFIX, ConditionKind
+from cluster.status.model import NodeState
+from cluster.status.wire import decode_meters, encode_meters
+from esnode.model.feedback import feedback_source
+from esnode.model.releases import Release, is_unsupported
 from esnode.power.measure.external_meters.rack_total import RackNode
-from esnode.power.rack._fallbacks import Fallbacks, Member
-from esnode.power.rack._limit_clock import LimitClock
+from esnode.power.rack.fallbacks import Fallbacks, Member
+from esnode.power.rack.limit_clock import LimitClock
 from esnode.power.rack.node_racks import NodeRacks
-from esnode.power.report._fallback import fallback_limits
+from esnode.power.report.fallback import fallback_limits
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, RowFact
-from esnode.readings._feedback import feedback_source
-from esnode.readings.releases import Release, is_unsupported
 
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView

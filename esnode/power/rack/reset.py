@@ -15,12 +15,12 @@ import random
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.state import LedgerState
-from cluster.rack.units import SHARES_TOTAL, Epoch, PowerDomainId
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.state import LedgerState
+from cluster.power.units import SHARES_TOTAL, Epoch, PowerDomainId
 
 if TYPE_CHECKING:
-    from cluster.rack.power_effects import PowerView
+    from cluster.power.effects import PowerView
 
 _INCARNATIONS_PER_EPOCH = 2**16
 """A new ledger starts above every incarnation that peers remember of a lost one."""

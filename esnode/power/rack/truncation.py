@@ -8,8 +8,8 @@ is not sent.
 """
 
 from cluster.base.structs import replace
-from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.ledger.messages import (
+from cluster.power.domain_ids import is_rack_domain
+from cluster.power.ledger.messages import (
     MESSAGE_BYTES_MAX,
     AccountUpdate,
     Grant,
@@ -17,10 +17,10 @@ from cluster.rack.ledger.messages import (
     Receipt,
     encode_message,
 )
-from cluster.rack.model import NodeState
-from cluster.rack.rows import AccountReport
-from cluster.rack.units import PowerDomainId
-from cluster.rack.wire import STATE_BYTES_MAX, encode_node_state
+from cluster.power.rows import AccountReport
+from cluster.power.units import PowerDomainId
+from cluster.status.model import NodeState
+from cluster.status.wire import STATE_BYTES_MAX, encode_node_state
 
 _ENTRY_COUNTS = (24, 12, 6, 3, 1, 0)
 """Successive limits on the number of promises and credits."""

@@ -16,10 +16,10 @@ from pathlib import Path
 import trio
 
 from cluster.base.files import atomic_write
+from esnode.base.json_lines import append_lines
+from esnode.base.times import utc_text
 from esnode.power.gate import FILE as GATE_FILE
 from esnode.power.gate import PowerGate, gate_document
-from esnode.runtime.json_lines import append_lines
-from esnode.runtime.times import utc_text
 
 NAME = "audit.jsonl"
 BYTES_MAX = 4 << 20

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.model import NodeState
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.status.model import NodeState
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal, RackTotalTracker
 from esnode.power.report.status import PeerPowerReport
 

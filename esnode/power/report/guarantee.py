@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
 
-from cluster.rack.regulator import BudgetControl
-from esnode.readings.schemas.power import SlotStatus
+from cluster.power.regulator import BudgetControl
+from esnode.model.documents.power import SlotStatus
 
 _SOURCE_LABELS = {"node_meter": "node meter", "rack_meter": "rack meter", "reserve": "no meter"}
 

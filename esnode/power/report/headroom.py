@@ -8,17 +8,17 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from cluster.rack.rows import AccountReport
-from cluster.rack.units import PowerDomainId, watts_of
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.rebalancing import ROW_ALIVE_SECONDS
+from cluster.power.rows import AccountReport
+from cluster.power.units import PowerDomainId, watts_of
+from esnode.model.documents.power import DomainStatus
+from esnode.model.documents.power_parts import HeadroomParts
+from esnode.model.power_states import VACANT_SLOTS
 from esnode.power.report.status import PowerStatus, RowFact
-from esnode.readings._power_states import VACANT_SLOTS
-from esnode.readings.schemas._power_parts import HeadroomParts
-from esnode.readings.schemas.power import DomainStatus
 
 if TYPE_CHECKING:
-    from cluster.rack.power_effects import PowerView
+    from cluster.power.effects import PowerView
 
 
 class _Accounts(NamedTuple):

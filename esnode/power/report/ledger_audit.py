@@ -1,6 +1,6 @@
 """Audit representation of ledger entries. Kinds and fields may only be added."""
 
-from cluster.rack.ledger.state import (
+from cluster.power.ledger.state import (
     BudgetTaken,
     Complied,
     Credited,

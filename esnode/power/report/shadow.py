@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 
-from cluster.rack.conditions import ConditionKind
-from cluster.rack.enforcement_grade import EnforcementStatus
-from cluster.rack.model import NodeState
-from esnode.inputs.errors import shortened_list
-from esnode.readings._power_states import SLOTS_WITHOUT_NODE
-from esnode.readings.schemas.power import SlotStatus
+from cluster.power.enforcement_grade import EnforcementStatus
+from cluster.status.conditions import ConditionKind
+from cluster.status.model import NodeState
+from esnode.base.inputs.errors import shortened_list
+from esnode.model.documents.power import SlotStatus
+from esnode.model.power_states import SLOTS_WITHOUT_NODE
 
 OBSERVING_FLAG = f"{ConditionKind.OBSERVE}:power"
 OBSERVING_REASON = 'power_control = "observe", so no limit is written'

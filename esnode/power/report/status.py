@@ -14,42 +14,42 @@ from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack._confirmed import Confirmations
-from cluster.rack._feeds import FeedReading
-from cluster.rack._unmet import NodeChecks
-from cluster.rack._work import WorkDigest
-from cluster.rack.ledger._portions import WHOLE
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.limit_enforcer import LimitCompliance
-from cluster.rack.limit_schedule import RackLimit
-from cluster.rack.meter import MeterReport
-from cluster.rack.regulator import BudgetControl
-from cluster.rack.rows import AccountReport
-from cluster.rack.units import PowerDomainId
-from esnode.power._currents.gauges import MeteredPdu
-from esnode.power._unmet.node import Finding
-from esnode.power._wiring.signed import NO_WIRING, SignedWiring
-from esnode.power.capacity._declared_work import DeclaredWork
-from esnode.power.measure.demand.serving_reserve import ReserveView
-from esnode.power.measure.external_meters.rack_total import RackTotal
-from esnode.power.measure.settling import ObservedSettleTime
-from esnode.power.report._fixed_racks import FixedRack
-from esnode.readings._feedback import FeedbackSource
-from esnode.readings.limits import LimitRange
-from esnode.readings.meters import MeterStatus, Pue
-from esnode.readings.schemas._floors import FloorParts
-from esnode.readings.schemas._power_parts import ObservedSettling
-from esnode.readings.schemas.power import (
+from cluster.power.confirmed import Confirmations
+from cluster.power.feeds import FeedReading
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.portions import WHOLE
+from cluster.power.limit_enforcer import LimitCompliance
+from cluster.power.limit_schedule import RackLimit
+from cluster.power.meter import MeterReport
+from cluster.power.regulator import BudgetControl
+from cluster.power.rows import AccountReport
+from cluster.power.units import PowerDomainId
+from cluster.status.unmet import NodeChecks
+from cluster.status.work import WorkDigest
+from esnode.model.documents.floors import FloorParts
+from esnode.model.documents.power import (
     CapStatus,
     DeviceStatus,
     NodeMeterStatus,
     ServingReserveStatus,
 )
+from esnode.model.documents.power_parts import ObservedSettling
+from esnode.model.feedback import FeedbackSource
+from esnode.model.readings.limits import LimitRange
+from esnode.model.readings.meters import MeterStatus, Pue
+from esnode.power.currents.gauges import MeteredPdu
+from esnode.power.forecast.declared_work import DeclaredWork
+from esnode.power.measure.demand.serving_reserve import ReserveView
+from esnode.power.measure.external_meters.rack_total import RackTotal
+from esnode.power.measure.settling import ObservedSettleTime
+from esnode.power.report.fixed_racks import FixedRack
+from esnode.power.unmet.node import Finding
+from esnode.power.wiring.signed import NO_WIRING, SignedWiring
 
 if TYPE_CHECKING:
-    from cluster.rack.ledger.ledger import LedgerView
-    from cluster.rack.power_effects import PowerView
-    from esnode.power.report._gossiped import ShadowRack
+    from cluster.power.effects import PowerView
+    from cluster.power.ledger.ledger import LedgerView
+    from esnode.power.report.gossiped import ShadowRack
 
 SCHEMA = "esnode.power/1"
 
@@ -152,8 +152,8 @@ class BudgetConsumers:
 class PowerStatus:
     """Snapshot of one node's rack power state.
 
-    `esnode.power.view` builds it from the running controller, and `status_remote` from other racks'
-    gossip. The functions of this package turn it into documents and grades, without I/O.
+    `esnode.power.node.view` builds it from the running controller, and `status_remote` from other
+    racks' gossip. The functions of this package turn it into documents and grades, without I/O.
     """
 
     state: str

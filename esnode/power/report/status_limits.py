@@ -12,12 +12,12 @@ confirmed, and None if a reading is missing. The second part is the cause; it is
 from collections.abc import Iterable, Sequence
 
 from cluster.identity.limit_records import TemporaryLimit
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.limit_enforcer import LimitCompliance
-from cluster.rack.limit_schedule import RackLimit, Window, current_window, last_window, levels
-from esnode.readings._power_states import SlotState
-from esnode.readings.schemas.limits import LimitDocument, LimitInForce, LimitList, LimitPhase
-from esnode.readings.schemas.power import DomainStatus, SlotStatus
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.limit_enforcer import LimitCompliance
+from cluster.power.limit_schedule import RackLimit, Window, current_window, last_window, levels
+from esnode.model.documents.limits import LimitDocument, LimitInForce, LimitList, LimitPhase
+from esnode.model.documents.power import DomainStatus, SlotStatus
+from esnode.model.power_states import SlotState
 
 OVER = ("ended", "cancelled")
 _NAMES_MAX = 4

@@ -12,16 +12,21 @@ from typing import TYPE_CHECKING
 
 from msgspec import to_builtins
 
-from cluster.rack._feeds import FALLBACK_ID
-from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
-from cluster.rack.ledger.commands import MILLION
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.layout import change_text
-from cluster.rack.ledger.nesting import contained_racks, fixed_racks
-from cluster.rack.limit_schedule import levels
-from cluster.rack.units import PowerDomainId
-from esnode.power._wiring.ids import is_circuit_domain
-from esnode.power.report._domain.enforcement import (
+from cluster.power.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
+from cluster.power.feeds import FALLBACK_ID
+from cluster.power.ledger.commands import MILLION
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.layout import change_text
+from cluster.power.ledger.nesting import contained_racks, fixed_racks
+from cluster.power.limit_schedule import levels
+from cluster.power.units import PowerDomainId
+from esnode.model.documents.draw import DomainDraw
+from esnode.model.documents.power import DomainStatus, NodePowerStatus
+from esnode.model.documents.power_parts import Decommissioning, PendingChange
+from esnode.model.documents.verdict import VerdictWork
+from esnode.model.domain_draw import complete_watts, exceeded_bound
+from esnode.model.power_states import SlotState
+from esnode.power.report.domain.enforcement import (
     domain_conditions,
     domain_meter,
     grade,
@@ -30,14 +35,14 @@ from esnode.power.report._domain.enforcement import (
     metered_watts,
     with_node_names,
 )
-from esnode.power.report._domain.members import (
+from esnode.power.report.domain.members import (
     is_draw_modelled,
     report_of,
     reporting_outside,
     scoped_to,
 )
-from esnode.power.report._domain.slots import describe_slots, slot_totals
-from esnode.power.report._domain.unused_watts import (
+from esnode.power.report.domain.slots import describe_slots, slot_totals
+from esnode.power.report.domain.unused_watts import (
     absent_names,
     cause_above,
     is_domain_binding,
@@ -45,16 +50,15 @@ from esnode.power.report._domain.unused_watts import (
     unclaimed_domain_watts,
     usable_domain_watts,
 )
-from esnode.power.report._draw import domain_draw, is_fresh
-from esnode.power.report._fallback import describe_fallback, withdraw_if_unwatched
-from esnode.power.report._newcomers import held_note, match_newcomers
-from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
-from esnode.power.report._reported_compliance import (
-    reported_compliance,
-)
-from esnode.power.report._verdict import fallback_problem
+from esnode.power.report.draw import domain_draw, is_fresh
+from esnode.power.report.fallback import describe_fallback, withdraw_if_unwatched
 from esnode.power.report.guarantee import Guarantee, current_guarantee
 from esnode.power.report.headroom import describe_headroom
+from esnode.power.report.newcomers import held_note, match_newcomers
+from esnode.power.report.rack_verdict import verdict_of_domain, work_of_nodes
+from esnode.power.report.reported_compliance import (
+    reported_compliance,
+)
 from esnode.power.report.shadow import is_shadow, shadow_reason
 from esnode.power.report.status import (
     SCHEMA,
@@ -65,15 +69,11 @@ from esnode.power.report.status import (
     whole,
 )
 from esnode.power.report.status_limits import OVER, describe_limit, limit_in_force
-from esnode.readings._domain_draw import complete_watts, exceeded_bound
-from esnode.readings._power_states import SlotState
-from esnode.readings.schemas._draw import DomainDraw
-from esnode.readings.schemas._power_parts import Decommissioning, PendingChange
-from esnode.readings.schemas._verdict import VerdictWork
-from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
+from esnode.power.report.verdict import fallback_problem
+from esnode.power.wiring.ids import is_circuit_domain
 
 if TYPE_CHECKING:
-    from cluster.rack.ledger.ledger import LedgerView
+    from cluster.power.ledger.ledger import LedgerView
 
 
 def describe_power(status: PowerStatus) -> NodePowerStatus:
@@ -119,8 +119,8 @@ def describe_power(status: PowerStatus) -> NodePowerStatus:
 
 def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
-    from esnode.power._wiring.coverage import circuit_coverage_text, coverage_text, reliance_text
-    from esnode.power._wiring.electrical import rack_rating
+    from esnode.power.wiring.coverage import circuit_coverage_text, coverage_text, reliance_text
+    from esnode.power.wiring.electrical import rack_rating
 
     config = status.domain_configs[domain_id]
     noun = domain_kind(domain_id)

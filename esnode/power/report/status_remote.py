@@ -15,27 +15,27 @@ from msgspec import to_builtins
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.limit_records import TemporaryLimit
-from cluster.rack.conditions import ConditionKind
-from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.nesting import fixed_racks
-from cluster.rack.limit_schedule import rack_limits
-from cluster.rack.model import NodeState
-from cluster.rack.units import PowerDomainId
-from esnode.power._currents.gauges import metered_pdus
-from esnode.power._currents.mismatch import gossiped_mismatch
-from esnode.power._wiring.signed import NO_WIRING, SignedWiring
+from cluster.power.domain_ids import is_rack_domain, rack_domain_id
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.nesting import fixed_racks
+from cluster.power.limit_schedule import rack_limits
+from cluster.power.units import PowerDomainId
+from cluster.status.conditions import ConditionKind
+from cluster.status.model import NodeState
+from esnode.model.documents.power import DomainStatus
+from esnode.model.documents.rack_power import RackPowerStatus
+from esnode.model.domain_draw import complete_watts
+from esnode.model.feedback import feedback_source
+from esnode.power.currents.gauges import metered_pdus
+from esnode.power.currents.mismatch import gossiped_mismatch
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotalTracker
-from esnode.power.report._draw import FRESH_SECONDS
-from esnode.power.report._fallback import fallback_limits, gossiped_fallbacks
-from esnode.power.report._fixed_racks import FixedRack
+from esnode.power.report.draw import FRESH_SECONDS
+from esnode.power.report.fallback import fallback_limits, gossiped_fallbacks
+from esnode.power.report.fixed_racks import FixedRack
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, PowerStatus, RowFact
 from esnode.power.report.status_rack import describe_domain
-from esnode.readings._domain_draw import complete_watts
-from esnode.readings._feedback import feedback_source
-from esnode.readings.schemas._rack_power import RackPowerStatus
-from esnode.readings.schemas.power import DomainStatus
+from esnode.power.wiring.signed import NO_WIRING, SignedWiring
 
 SCHEMA = "esnode.power_rack/1"
 

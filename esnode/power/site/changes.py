@@ -28,29 +28,29 @@ from dataclasses import field
 from enum import IntEnum
 from typing import NamedTuple
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.base.structs import dataclass, replace
-from cluster.rack.declarations import PARTS_MAX, Declaration
-from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
-from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.ledger.commands import Slot, fits_genesis
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.layout import Layout
-from cluster.rack.ledger.nesting import fixed_racks, nested_slot_name
-from cluster.rack.units import WATTS_MAX, PowerDomainId
-from esnode.inputs.errors import first_errors
-from esnode.power._wiring.ids import is_circuit_domain
-from esnode.power._wiring.steps import WiringStep
-from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.layout_changes import floor_for, slot_name
-from esnode.power.admin.nested_domains import check_any_member, check_domain_name, slots_by_rack
-from esnode.power.admin.quantities import watts_text
+from cluster.power.declarations import PARTS_MAX, Declaration
+from cluster.power.domain_ids import is_rack_domain, rack_domain_id
+from cluster.power.ledger.commands import Slot, fits_genesis
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.fallback import Fallback
+from cluster.power.ledger.layout import Layout
+from cluster.power.ledger.nesting import fixed_racks, nested_slot_name
+from cluster.power.units import WATTS_MAX, PowerDomainId
+from esnode.base.inputs.errors import first_errors
+from esnode.model.releases import is_unsupported
+from esnode.power.budgets.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
+from esnode.power.budgets.inventory import InventoryNode
+from esnode.power.budgets.layout_changes import floor_for, slot_name
+from esnode.power.budgets.nested_domains import check_any_member, check_domain_name, slots_by_rack
+from esnode.power.budgets.quantities import watts_text
 from esnode.power.site.divisions import division_excess
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.membership import Membership, plan_membership
 from esnode.power.site.names import name_in_file
-from esnode.readings.releases import is_unsupported
+from esnode.power.wiring.ids import is_circuit_domain
+from esnode.power.wiring.steps import WiringStep
 
 
 class Budget(NamedTuple):

@@ -12,14 +12,14 @@ domain's `limit_watts` is what its caps may total: its peak if it has one, or el
 
 from collections.abc import Mapping, Sequence
 
-from cluster.rack.declarations import Declaration, leaves_of
-from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.units import PowerDomainId
-from esnode.power.admin.errors import PowerCommandError
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.nested_domains import racks_under
-from esnode.power.admin.quantities import watts_text
+from cluster.power.declarations import Declaration, leaves_of
+from cluster.power.domain_ids import is_rack_domain, rack_domain_id
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.units import PowerDomainId
+from esnode.power.budgets.errors import PowerCommandError
+from esnode.power.budgets.inventory import InventoryNode
+from esnode.power.budgets.nested_domains import racks_under
+from esnode.power.budgets.quantities import watts_text
 from esnode.power.site.file import SiteDomain
 from esnode.power.site.names import name_in_file
 

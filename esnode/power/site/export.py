@@ -8,22 +8,22 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from cluster.rack.declarations import Declaration, leaves_of
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.units import PowerDomainId
-from esnode.power._wiring.busway import busway_rating
-from esnode.power._wiring.electrical import rack_rating
-from esnode.power._wiring.export import wiring_keys
-from esnode.power._wiring.ids import is_circuit_domain
-from esnode.power._wiring.model import Wiring
-from esnode.power._wiring.ratings import Rating
-from esnode.power._wiring.second_feed import permitted_rating, rating_fallback
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.layout_changes import floor_for
-from esnode.power.admin.nested_domains import racks_under
+from cluster.power.declarations import Declaration, leaves_of
+from cluster.power.domain_ids import domain_argument, is_rack_domain
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.units import PowerDomainId
+from esnode.power.budgets.inventory import InventoryNode
+from esnode.power.budgets.layout_changes import floor_for
+from esnode.power.budgets.nested_domains import racks_under
 from esnode.power.site.names import name_in_file
 from esnode.power.site.nesting import infer_parts
+from esnode.power.wiring.busway import busway_rating
+from esnode.power.wiring.electrical import rack_rating
+from esnode.power.wiring.export import wiring_keys
+from esnode.power.wiring.ids import is_circuit_domain
+from esnode.power.wiring.model import Wiring
+from esnode.power.wiring.ratings import Rating
+from esnode.power.wiring.second_feed import permitted_rating, rating_fallback
 
 
 def site_text(

@@ -12,39 +12,39 @@ from pathlib import Path
 
 from cluster.base.ids import parse_rack
 from cluster.base.structs import dataclass, replace
-from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
-from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
-from cluster.rack.units import PowerDomainId
-from esnode.inputs.errors import BadDocument, BadValue, first_errors, shortened
-from esnode.inputs.files import parse_document, read_file
-from esnode.inputs.names import fold_name, parse_name
-from esnode.inputs.scalars import scalar_text
-from esnode.power._wiring.busway import busway_rating, derated
-from esnode.power._wiring.electrical import rack_rating
-from esnode.power._wiring.ratings import Allowance, raised_rating, resolve_budget
-from esnode.power._wiring.second_feed import (
+from cluster.power.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from cluster.power.ledger.fallback import Fallback
+from cluster.power.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
+from cluster.power.units import PowerDomainId
+from esnode.base.inputs.errors import BadDocument, BadValue, first_errors, shortened
+from esnode.base.inputs.files import parse_document, read_file
+from esnode.base.inputs.names import fold_name, parse_name
+from esnode.base.inputs.scalars import scalar_text
+from esnode.power.budgets.declared import (
+    DeclaredRack,
+    read_budget,
+    read_node_count,
+    read_static_loads,
+)
+from esnode.power.budgets.errors import PowerCommandError, raise_if_any
+from esnode.power.budgets.quantities import watts_text
+from esnode.power.site.names import domain_id_in_file
+from esnode.power.wiring.busway import busway_rating, derated
+from esnode.power.wiring.electrical import rack_rating
+from esnode.power.wiring.ratings import Allowance, raised_rating, resolve_budget
+from esnode.power.wiring.second_feed import (
     SecondFeed,
     check_redundancy,
     read_rated_fallback,
     second_feed_of,
 )
-from esnode.power._wiring.table import (
+from esnode.power.wiring.table import (
     WIRING_KEYS,
     StatedWiring,
     read_allowance,
     read_busway_wiring,
     read_stated_wiring,
 )
-from esnode.power.admin.declared import (
-    DeclaredRack,
-    read_budget,
-    read_node_count,
-    read_static_loads,
-)
-from esnode.power.admin.errors import PowerCommandError, raise_if_any
-from esnode.power.admin.quantities import watts_text
-from esnode.power.site.names import domain_id_in_file
 
 _KEYS = {
     "racks": (

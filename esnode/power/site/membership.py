@@ -7,10 +7,10 @@ release can have stored, appears as one *static load* of constant size.
 from collections.abc import Collection, Mapping
 
 from cluster.base.structs import dataclass, replace
-from cluster.rack.domain_ids import rack_domain_id
-from cluster.rack.ledger.layout import Layout
-from cluster.rack.ledger.nesting import nested_slot_name
-from esnode.power.admin.nested_domains import fixed_slot
+from cluster.power.domain_ids import rack_domain_id
+from cluster.power.ledger.layout import Layout
+from cluster.power.ledger.nesting import nested_slot_name
+from esnode.power.budgets.nested_domains import fixed_slot
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

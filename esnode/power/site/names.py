@@ -2,9 +2,9 @@
 
 from collections.abc import Collection, Container
 
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
-from cluster.rack.units import PowerDomainId
-from esnode.power._wiring.ids import is_circuit_domain, newest_domain_id
+from cluster.power.domain_ids import domain_argument, is_rack_domain
+from cluster.power.units import PowerDomainId
+from esnode.power.wiring.ids import is_circuit_domain, newest_domain_id
 
 _ONLY = "main"
 """The name part of an ID whose name in the file is only a kind, such as ``site``."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping
 
-from cluster.rack.domain_ids import rack_domain_id
+from cluster.power.domain_ids import rack_domain_id
 
 
 def infer_parts(domain_id: str, racks_of: Mapping[str, Collection[str]]) -> list[str]:

@@ -7,11 +7,11 @@ import os
 import re
 from contextlib import suppress
 
+from esnode.base.clock import unix_seconds
 from esnode.drivers.files import Unreadable, list_folder, read_written_text
 from esnode.drivers.pod_resources import KubeletError, parse_pod_resources
-from esnode.readings.host import Absence
-from esnode.readings.work import Allocation, AllocationReading
-from esnode.runtime.clock import unix_seconds
+from esnode.model.readings.host import Absence
+from esnode.model.readings.work import Allocation, AllocationReading
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 
 JOBS_PER_GPU_MAX = 64

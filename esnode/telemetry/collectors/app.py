@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.app import AppReading, display_url, owner_from_url
+from esnode.model.readings.app import AppReading, display_url, owner_from_url
 from esnode.telemetry.collectors.app_dialects import is_of_interest, read_samples
 from esnode.telemetry.collectors.app_http import BODY_LIMIT_BYTES, TIMEOUT_SECONDS, Scraper
 from esnode.telemetry.collectors.app_series import ScrapedSample

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.app import AppReading, LatencyTotal, TokenCount
-from esnode.readings.host import Absence
+from esnode.model.readings.app import AppReading, LatencyTotal, TokenCount
+from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.app_series import ScrapedSample, disjoint_series
 
 PROMPT = "prompt"

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from esnode.readings.app import display_url
+from esnode.model.readings.app import display_url
 from esnode.telemetry.collectors.base import CollectFailed
 
 if TYPE_CHECKING:
@@ -95,8 +95,8 @@ class Scraper:
 
         import httpx
 
-        from esnode.runtime.http_deadline import DeadlineTransport
-        from esnode.runtime.tls import client_context
+        from esnode.base.http_deadline import DeadlineTransport
+        from esnode.base.tls import client_context
 
         url = httpx.URL(self._url)
         tls = client_context() if url.scheme == "https" else None

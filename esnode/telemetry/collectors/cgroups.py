@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from cluster.base.structs import replace
 from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
-from esnode.readings.gpu import ProcessOwner
-from esnode.readings.host import Absence
-from esnode.readings.work import GroupReading, ProcessReading, WorkReading
-from esnode.telemetry.collectors._slurm_job_ids import SlurmJobIds
+from esnode.model.readings.gpu import ProcessOwner
+from esnode.model.readings.host import Absence
+from esnode.model.readings.work import GroupReading, ProcessReading, WorkReading
 from esnode.telemetry.collectors.process_owners import SLUID, parse_process_owner
 from esnode.telemetry.collectors.root import HostRoot
+from esnode.telemetry.collectors.slurm_job_ids import SlurmJobIds
 
 GROUPS_MAX = 4096
 """Cgroups visited per read."""

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from esnode.drivers.base import DriverUnavailable
-from esnode.readings.power import ChassisPowerReading, SupplyReading
+from esnode.model.readings.power import ChassisPowerReading, SupplyReading
 from esnode.telemetry.collectors.base import CollectFailed
 
 

@@ -9,10 +9,10 @@ import sys
 from collections.abc import Callable
 
 from cluster.base.structs import dataclass
+from esnode.base.clock import boottime_seconds, unix_seconds
 from esnode.drivers.files import Unreadable, read_text
-from esnode.readings.hardware import ClockReading
-from esnode.readings.host import Absence
-from esnode.runtime.clock import boottime_seconds, unix_seconds
+from esnode.model.readings.hardware import ClockReading
+from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.base import CollectFailed
 
 # Source: linux/timex.h and adjtimex(2).

@@ -9,7 +9,7 @@ from cluster.base.structs import dataclass
 from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_text
 from esnode.drivers.hwmon import ChipCache, read_millidegrees, read_temperatures
-from esnode.readings.host import (
+from esnode.model.readings.host import (
     CPU_MODES,
     Absence,
     CpuReading,

@@ -7,7 +7,7 @@ arch/x86/kernel/cpu/mce/therm_throt.c.
 import re
 
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
-from esnode.readings.system import ProcessorReading, RunQueueReading
+from esnode.model.readings.system import ProcessorReading, RunQueueReading
 from esnode.telemetry.collectors.root import HostRoot
 
 _CPU = re.compile(r"cpu(\d{1,5})")

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from cluster.base.structs import dataclass
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_text
-from esnode.readings.host import Absence, BlockDeviceReading, DiskReading
+from esnode.model.readings.host import Absence, BlockDeviceReading, DiskReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.root import HostRoot
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from cluster.base import system
 from esnode.drivers.files import Unreadable, explain_error, read_text
-from esnode.readings.host import FilesystemReading, Mount
+from esnode.model.readings.host import FilesystemReading, Mount
 from esnode.telemetry.collectors.base import CollectFailed, Discovery
 from esnode.telemetry.collectors.exclusions import is_excluded
 from esnode.telemetry.collectors.root import HostRoot

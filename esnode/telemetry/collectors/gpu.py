@@ -15,12 +15,12 @@ from cluster.base.structs import dataclass, replace
 from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
 from esnode.drivers.files import Unreadable, list_folder, read_text
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, GpuReading
-from esnode.readings.host import Absence
-from esnode.telemetry.collectors._slurm_job_ids import SlurmJobIds
-from esnode.telemetry.collectors._thermal_margins import MarginCheck
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, GpuReading
+from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable, Discovery
 from esnode.telemetry.collectors.process_owners import read_process_owner, read_user
+from esnode.telemetry.collectors.slurm_job_ids import SlurmJobIds
+from esnode.telemetry.collectors.thermal_margins import MarginCheck
 
 PROCESS_COUNT_MAX = 10
 """Default processes listed per GPU. Each is a series, and some nodes run hundreds."""

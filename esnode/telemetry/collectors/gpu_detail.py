@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
-from esnode.readings.gpu import GpuIdentity
-from esnode.readings.gpu_detail import GpuDetail
+from esnode.model.readings.gpu import GpuIdentity
+from esnode.model.readings.gpu_detail import GpuDetail
 from esnode.telemetry.collectors.base import CollectFailed, Discovery
 from esnode.telemetry.collectors.gpu import GpuCollector, select_visible
 

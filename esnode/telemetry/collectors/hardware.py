@@ -21,7 +21,7 @@ from esnode.drivers.files import (
 )
 from esnode.drivers.hwmon import list_chips, read_fans, read_temperatures
 from esnode.drivers.nvme import NvmeDrives
-from esnode.readings.hardware import (
+from esnode.model.readings.hardware import (
     FanReading,
     HardwareReading,
     KernelReading,
@@ -29,7 +29,7 @@ from esnode.readings.hardware import (
     NvmeReading,
     PcieErrorsReading,
 )
-from esnode.readings.host import Absence, TemperatureReading
+from esnode.model.readings.host import Absence, TemperatureReading
 from esnode.telemetry.collectors.root import HostRoot, require_sysfs
 
 _CONTROLLER = re.compile(r"mc(\d{1,5})")

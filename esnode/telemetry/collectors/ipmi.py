@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from cluster.base.structs import replace
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.ipmi import (
     DCMI_COMMAND,
     SENSORS_COMMAND,
@@ -21,11 +22,10 @@ from esnode.drivers.ipmi_supplies import (
     missing_supplies,
     parse_supply_states,
 )
-from esnode.readings.host import Absence
-from esnode.readings.power import DcmiPowerReading, IpmiReading, SupplyReading
-from esnode.runtime.clock import monotonic_seconds
-from esnode.telemetry.collectors._sensor_records import SensorRecords
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import DcmiPowerReading, IpmiReading, SupplyReading
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
+from esnode.telemetry.collectors.sensor_records import SensorRecords
 
 DEADLINE_SECONDS = 15.0
 """Per command; a healthy BMC lists its sensors in 1 to 8 s over the local interface."""

@@ -14,7 +14,7 @@ from typing import TypeGuard
 
 from cluster.base.structs import replace
 from esnode.drivers.ipmi import DCMI_COMMAND, READING_COMMAND, parse_dcmi, parse_readings
-from esnode.readings.power import DcmiPowerReading, IpmiReading
+from esnode.model.readings.power import DcmiPowerReading, IpmiReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.derive.sensor_names import classify_supply, is_node_total

@@ -4,7 +4,7 @@ import re
 
 from cluster.base.structs import replace
 from esnode.drivers.files import Unreadable, parse_rows, read_text
-from esnode.readings.host import Absence, MemoryReading
+from esnode.model.readings.host import Absence, MemoryReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.root import HostRoot, note_missing, read_section
 

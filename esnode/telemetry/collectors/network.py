@@ -14,7 +14,7 @@ from esnode.drivers.files import (
     read_number,
     read_text,
 )
-from esnode.readings.host import Absence, InterfaceReading, NetworkReading, SoftnetReading
+from esnode.model.readings.host import Absence, InterfaceReading, NetworkReading, SoftnetReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.exclusions import is_excluded
 from esnode.telemetry.collectors.root import HostRoot, note_missing, read_section

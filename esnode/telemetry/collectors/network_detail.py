@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Iterator
 
 from esnode.drivers.ethtool import QueueDrop, read_queue_drops
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
-from esnode.readings.host import Absence
-from esnode.readings.system import BondReading, LinkReading, NetworkDetail, NfsReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.system import BondReading, LinkReading, NetworkDetail, NfsReading
 from esnode.telemetry.collectors.exclusions import is_excluded
 from esnode.telemetry.collectors.root import HostRoot, require_sysfs
 from esnode.telemetry.collectors.sockets import parse_hexadecimal, parse_protocols_6

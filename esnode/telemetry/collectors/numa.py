@@ -3,7 +3,7 @@
 import re
 
 from esnode.drivers.files import Unreadable, list_folder, parse_count
-from esnode.readings.host import Absence, NumaNodeReading, NumaReading
+from esnode.model.readings.host import Absence, NumaNodeReading, NumaReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.memory import parse_meminfo, parse_vmstat
 from esnode.telemetry.collectors.root import HostRoot, read_section, require_sysfs

@@ -7,7 +7,7 @@ from typing import Any
 import psutil
 
 from cluster.base import system
-from esnode.readings.host import (
+from esnode.model.readings.host import (
     Absence,
     BlockDeviceReading,
     CpuReading,

@@ -7,8 +7,8 @@ from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import ReadFile, Unreadable
 from esnode.drivers.hwmon import ChipCache, read_power, read_power_labels
 from esnode.drivers.rapl import read_zones
-from esnode.readings.host import Absence
-from esnode.readings.power import ACPI_METER_CHIPS, PowerReading, PowerSensorReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import ACPI_METER_CHIPS, PowerReading, PowerSensorReading
 from esnode.telemetry.collectors.root import HostRoot, require_sysfs
 
 

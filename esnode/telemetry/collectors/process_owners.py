@@ -7,7 +7,7 @@ names with both of its drivers.
 import re
 from pathlib import Path
 
-from esnode.readings.gpu import ProcessOwner
+from esnode.model.readings.gpu import ProcessOwner
 
 NAME_MAX = 80
 # Each pattern is searched in a cgroup path. Examples, with the captured name in capitals:

@@ -6,7 +6,7 @@ Sources: kernel, drivers/md/md.c (md_seq_show, status_resync); udev's database i
 import re
 
 from esnode.drivers.files import Unreadable, list_folder, read_text
-from esnode.readings.system import ArrayReading, DiskIdentity
+from esnode.model.readings.system import ArrayReading, DiskIdentity
 from esnode.telemetry.collectors.disk import is_whole_disk
 from esnode.telemetry.collectors.root import HostRoot
 

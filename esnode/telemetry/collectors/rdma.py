@@ -7,8 +7,8 @@ import re
 
 from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number
-from esnode.readings.hardware import Counters, RdmaPortReading, RdmaReading
-from esnode.readings.host import Absence
+from esnode.model.readings.hardware import Counters, RdmaPortReading, RdmaReading
+from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.root import HostRoot, require_sysfs
 
 BYTES_PER_WORD = 4

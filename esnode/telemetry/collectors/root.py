@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from cluster.base.structs import dataclass
 from esnode.drivers.files import Unreadable, list_folder, read_text
-from esnode.readings.host import Absence
+from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.base import CollectFailed
 
 Value = TypeVar("Value")

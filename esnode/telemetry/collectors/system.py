@@ -15,8 +15,8 @@ from esnode.drivers.files import (
     read_text,
 )
 from esnode.drivers.hwmon import read_millidegrees
-from esnode.readings.host import Absence
-from esnode.readings.system import SystemReading, Texts, WatchdogReading, ZoneReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.system import SystemReading, Texts, WatchdogReading, ZoneReading
 from esnode.telemetry.collectors.cpu_detail import parse_run_queues, read_processors
 from esnode.telemetry.collectors.raid import parse_arrays, read_disks
 from esnode.telemetry.collectors.root import HostRoot, read_section, require_sysfs

@@ -10,7 +10,7 @@ from typing import Literal
 from cluster.base.structs import replace
 from esnode.drivers.files import Unreadable, list_folder, read_text
 from esnode.drivers.ipmi import ProcessRunner, ProcessUnavailable, RunProcess
-from esnode.readings.system import UnitsReading
+from esnode.model.readings.system import UnitsReading
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 
 COMMAND = ("systemctl", "list-units", "--all", "--plain", "--full", "--no-legend", "--no-pager")

@@ -13,8 +13,8 @@ from typing import Literal
 
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.files import Unreadable, explain_error, list_folder, read_written_text
-from esnode.readings.host import Absence
-from esnode.readings.textfile import TextfileFamily, TextfileReading, TextfileStatus
+from esnode.model.readings.host import Absence
+from esnode.model.readings.textfile import TextfileFamily, TextfileReading, TextfileStatus
 from esnode.telemetry.collectors.base import CollectFailed
 
 FILE_BYTES_MAX = 1 << 20

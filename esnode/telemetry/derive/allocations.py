@@ -16,11 +16,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.base.structs import replace
-from esnode.readings._helper_pods import is_monitor
-from esnode.readings.gpu import GpuIdentity
-from esnode.readings.sample import Reading, Sample
-from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState
-from esnode.readings.work import AllocationReading
+from esnode.model.readings.gpu import GpuIdentity
+from esnode.model.readings.helper_pods import is_monitor
+from esnode.model.readings.sample import Reading, Sample
+from esnode.model.readings.snapshot import GpuJob, GpuJobs, GpuState
+from esnode.model.readings.work import AllocationReading
 
 RETENTION_SECONDS = 900.0
 """Retention of an unavailable source's allocations; after this the pods are probably gone."""

@@ -8,10 +8,10 @@ from collections import deque
 from typing import NamedTuple
 
 from cluster.base.structs import replace
-from esnode.readings.app import AppReading
-from esnode.readings.host import Absence
-from esnode.readings.sample import Reading, Sample
-from esnode.readings.snapshot import AppState
+from esnode.model.readings.app import AppReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.sample import Reading, Sample
+from esnode.model.readings.snapshot import AppState
 from esnode.telemetry.derive.counters import increase
 from esnode.telemetry.derive.power import EnergyPrice
 

@@ -1,8 +1,8 @@
 """Detect wall clock steps by comparison with the time since boot."""
 
-from esnode.readings.hardware import ClockReading
-from esnode.readings.sample import Sample
-from esnode.readings.snapshot import ClockState
+from esnode.model.readings.hardware import ClockReading
+from esnode.model.readings.sample import Sample
+from esnode.model.readings.snapshot import ClockState
 
 STEP_SECONDS = 0.005
 """Above measurement jitter and below chrony's smallest step."""

@@ -3,7 +3,7 @@
 from typing import Generic, NamedTuple, TypeVar
 
 from cluster.base.structs import dataclass
-from esnode.readings.sample import Sample
+from esnode.model.readings.sample import Sample
 
 T = TypeVar("T")
 

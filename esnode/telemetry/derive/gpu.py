@@ -10,12 +10,12 @@ from collections.abc import Collection
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings._busy_driver import BusyDriverCheck
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.sample import Reading, Sample, SourceStatus
-from esnode.readings.snapshot import GpuState
-from esnode.readings.totals import sum_if_complete
+from esnode.model.readings.busy_driver import BusyDriverCheck
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.sample import Reading, Sample, SourceStatus
+from esnode.model.readings.snapshot import GpuState
+from esnode.model.totals import sum_if_complete
 from esnode.telemetry.derive.counters import Integral
 from esnode.telemetry.derive.gpu_detail import GpuDetailDeriver
 from esnode.telemetry.derive.gpu_energy import CheckedEnergy

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.gpu_detail import GpuDetail, GpuFabric, GpuLink
-from esnode.readings.sample import Sample
+from esnode.model.readings.gpu_detail import GpuDetail, GpuFabric, GpuLink
+from esnode.model.readings.sample import Sample
 from esnode.telemetry.derive.counters import Integral, rate_per_second
 
 

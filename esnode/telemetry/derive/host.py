@@ -8,7 +8,7 @@ follow such a step.
 from operator import le
 
 from cluster.base.structs import replace
-from esnode.readings.host import (
+from esnode.model.readings.host import (
     CPU_MODES,
     BlockDeviceReading,
     CpuReading,
@@ -18,8 +18,8 @@ from esnode.readings.host import (
     NetworkReading,
     NumaReading,
 )
-from esnode.readings.sample import Reading, Sample
-from esnode.readings.snapshot import CpuUsage, DiskUsage, InterfaceUsage, RatesState
+from esnode.model.readings.sample import Reading, Sample
+from esnode.model.readings.snapshot import CpuUsage, DiskUsage, InterfaceUsage, RatesState
 from esnode.telemetry.derive.counters import (
     STEP_BACK_TOLERANCE_SECONDS,
     Span,

@@ -1,6 +1,6 @@
 """Finds the chassis inlet air temperature among the BMC's sensors."""
 
-from esnode.readings.power import IpmiReading
+from esnode.model.readings.power import IpmiReading
 from esnode.telemetry.derive.sensor_names import split_words
 
 _INLET = frozenset({"inlet", "intake", "ambient", "amb", "panel", "pnl", "fp"})

@@ -11,16 +11,16 @@ DC output.
 from collections.abc import Iterable, Iterator
 
 from cluster.base.structs import replace
-from esnode.readings.host import Absence
-from esnode.readings.power import (
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import (
     ACPI_METER_CHIPS,
     METER_AGE_SECONDS_MAX,
     IpmiReading,
     PowerReading,
     PowerSensorReading,
 )
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import NodePower
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import NodePower
 from esnode.telemetry.derive.sensor_names import (
     SupplySide,
     classify_supply,

@@ -9,14 +9,14 @@ draw above which the node is flagged.
 import re
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.power import (
+from esnode.model.readings.power import (
     ACPI_METER_CHIPS,
     PROCESSOR_CHIPS,
     PowerReading,
     RaplZoneReading,
 )
-from esnode.readings.sample import Reading, Sample
-from esnode.readings.snapshot import NodePower, PowerState, RaplZoneState
+from esnode.model.readings.sample import Reading, Sample
+from esnode.model.readings.snapshot import NodePower, PowerState, RaplZoneState
 from esnode.telemetry.derive.counters import Integral, WrappingEnergy
 from esnode.telemetry.derive.node_meters import (
     SUPPLY_LOSS_RATIO,

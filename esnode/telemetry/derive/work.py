@@ -13,9 +13,9 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from cluster.base.structs import dataclass
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import GroupUse, PowerState, ProcessUse, WorkState
-from esnode.readings.work import GroupReading, ProcessReading, WorkReading
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import GroupUse, PowerState, ProcessUse, WorkState
+from esnode.model.readings.work import GroupReading, ProcessReading, WorkReading
 from esnode.telemetry.derive.counters import Span, SpanTracker, increase
 
 HYSTERESIS_FACTOR = 1.5

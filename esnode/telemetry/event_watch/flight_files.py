@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import cast
 
 from cluster.base.files import replace_file
-from esnode.readings.schemas._gpu_events import FlightDocument
+from esnode.model.documents.gpu_events import FlightDocument
 from esnode.telemetry.events.flight_recorder import SAMPLE_FIELDS, FlightRecording
 
 FOLDER = "flights"

@@ -13,8 +13,8 @@ import trio
 
 from cluster.base.structs import replace
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
-from esnode.readings.events import GpuEvent
-from esnode.readings.sample import SourceStatus
+from esnode.model.readings.events import GpuEvent
+from esnode.model.readings.sample import SourceStatus
 from esnode.telemetry.event_watch.kernel_log import (
     DeviceLog,
     FileLog,

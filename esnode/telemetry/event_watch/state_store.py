@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 
 from cluster.base.structs import dataclass, replace
-from esnode.runtime.decoding import convert
-from esnode.runtime.state_file import read_document, set_aside_damaged, write_document
+from esnode.base.decoding import convert
+from esnode.base.state_file import read_document, set_aside_damaged, write_document
 from esnode.telemetry.event_watch.kernel_log import KernelLogPosition
 from esnode.telemetry.events.state import EventTrackerState
 

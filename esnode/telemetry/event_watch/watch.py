@@ -17,12 +17,12 @@ import trio
 
 from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass, replace
+from esnode.base.beat import wake_agent
 from esnode.drivers.base import GpuDriver
-from esnode.readings.gpu import GpuInventory
-from esnode.readings.sample import Reading
-from esnode.readings.schemas._gpu_events import FlightDocument
-from esnode.readings.snapshot import Snapshot
-from esnode.runtime._beat import wake_agent
+from esnode.model.documents.gpu_events import FlightDocument
+from esnode.model.readings.gpu import GpuInventory
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import Snapshot
 from esnode.telemetry.event_watch import flight_files
 from esnode.telemetry.event_watch.kernel_log import LogClocks
 from esnode.telemetry.event_watch.sources import DriverSource, EventSource, KernelLogSource

@@ -6,7 +6,7 @@ An Xid is an error code of NVIDIA's GPU driver, and an SXid is one of an NVSwitc
 from collections.abc import Iterable
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.events import XID
+from esnode.model.readings.events import XID
 from esnode.telemetry.events.deduplication import Subject
 from esnode.telemetry.events.reports import NODE_EVENT_KINDS, SXID
 

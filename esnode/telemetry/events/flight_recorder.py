@@ -11,11 +11,11 @@ from dataclasses import fields
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings._clock_causes import core_clock_hertz
-from esnode.readings.snapshot import GpuState, NodePower, Snapshot
+from esnode.model.readings.clock_causes import core_clock_hertz
+from esnode.model.readings.snapshot import GpuState, NodePower, Snapshot
 
 if TYPE_CHECKING:
-    from esnode.readings.gpu import GpuReading
+    from esnode.model.readings.gpu import GpuReading
 
 BEFORE_SECONDS = 60.0
 AFTER_SECONDS = 60.0

@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable
 
 from cluster.base.structs import replace
-from esnode.readings.events import XID
+from esnode.model.readings.events import XID
 from esnode.telemetry.events.reports import (
     KERNEL_LOG,
     SXID,

@@ -8,7 +8,7 @@ as a reset. All other kinds are in the table below.
 import re
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.events import RECOVERY_ACTION, XID
+from esnode.model.readings.events import RECOVERY_ACTION, XID
 from esnode.telemetry.events.nvlink import CODES, explain_link
 from esnode.telemetry.events.remedies import EventExplanation, Remedy, Severity
 from esnode.telemetry.events.reports import SXID

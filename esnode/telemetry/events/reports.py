@@ -1,7 +1,7 @@
 """Raw event reports from the kernel log and GPU drivers, before deduplication."""
 
 from cluster.base.structs import dataclass
-from esnode.readings.events import XID
+from esnode.model.readings.events import XID
 
 KERNEL_LOG = "kernel-log"
 DRIVER = "driver"

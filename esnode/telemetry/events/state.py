@@ -18,7 +18,7 @@ from dataclasses import field
 import msgspec
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.events import GpuFault
+from esnode.model.readings.events import GpuFault
 from esnode.telemetry.events.counters import EventCount, EventCounters
 from esnode.telemetry.events.deduplication import EventDeduplicator, Occurrence, Subject
 from esnode.telemetry.events.kinds import EventSignature, explain, recovery_action

@@ -13,8 +13,8 @@ from dataclasses import replace
 from itertools import count, filterfalse, islice
 from statistics import median
 
-from simulations._phasors.catalog import PDUS
-from simulations._phasors.wiring import rotated
+from simulations.phasors.catalog import PDUS
+from simulations.phasors.wiring import rotated
 from tests.benchmarks.breakers.measures import (
     ROUNDING_RATIO,
     binding_ratios,

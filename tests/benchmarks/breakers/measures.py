@@ -9,10 +9,10 @@ from math import inf, lcm
 
 import pytest
 
-from esnode.power._wiring import wanted
-from esnode.power._wiring.ledgers import fewest_bounds
-from esnode.power.admin.errors import PowerCommandError
-from simulations._phasors.catalog import SERVERS
+from esnode.power.budgets.errors import PowerCommandError
+from esnode.power.wiring import wanted
+from esnode.power.wiring.ledgers import fewest_bounds
+from simulations.phasors.catalog import SERVERS
 from tests.benchmarks.breakers.caps import Room, best_caps, fair_caps
 from tests.benchmarks.breakers.planning import USABLE_RATIO, plan_site
 from tests.benchmarks.breakers.site_text import site_text

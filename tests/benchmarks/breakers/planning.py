@@ -3,18 +3,18 @@
 from dataclasses import dataclass
 
 from cluster.base.ids import NodeId
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
-from esnode.power._wiring.advice import check_fits
-from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
-from esnode.power._wiring.signed import SignedBusway, SignedWiring
-from esnode.power._wiring.steps import Present, plan_circuit
-from esnode.power._wiring.wanted import Planned, PlannedSite
-from esnode.power.admin.errors import PowerCommandError
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from cluster.power.domain_ids import domain_argument, is_rack_domain
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
+from esnode.power.budgets.errors import PowerCommandError
+from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.site.file import parse_site
-from esnode.sdk._power.site_wiring import final_layout
+from esnode.power.wiring.advice import check_fits
+from esnode.power.wiring.conditions import WiredNode, WiringFacts, wiring_conditions
+from esnode.power.wiring.signed import SignedBusway, SignedWiring
+from esnode.power.wiring.steps import Present, plan_circuit
+from esnode.power.wiring.wanted import Planned, PlannedSite
+from esnode.sdk.power.site_wiring import final_layout
 
 USABLE_RATIO = 1 - MARGIN_PPM_DEFAULT / 1e6
 _EMPTY_CLUSTER = Present(configs={}, is_in_shadow_mode=lambda config: False)

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from math import ceil, inf
 
-from simulations._phasors.wiring import LINES
+from simulations.phasors.wiring import LINES
 
 
 def site_text(site, busway="row-a"):

@@ -5,10 +5,10 @@ from dataclasses import dataclass, replace
 from itertools import cycle, islice, permutations
 from math import inf
 
-from simulations._phasors import wiring
-from simulations._phasors.catalog import PDUS, SERVERS, PduModel
-from simulations._phasors.failures import WorstCase
-from simulations._phasors.wiring import DELTA, LINES, WYE, Bank, Busway, Cord
+from simulations.phasors import wiring
+from simulations.phasors.catalog import PDUS, SERVERS, PduModel
+from simulations.phasors.failures import WorstCase
+from simulations.phasors.wiring import DELTA, LINES, WYE, Bank, Busway, Cord
 
 FLOOR_RATIO = 0.25
 """A server's draw at its lowest limits, as a fraction of its maximum draw."""

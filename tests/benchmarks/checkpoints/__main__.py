@@ -26,7 +26,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.benchmarks.measuring import machine_line
-from tests.support.harness.peer_processes import free_port
+from tests.support.harness.third_party.peer_processes import free_port
 
 MIB = 2**20
 SMALL_COUNT, SMALL_BYTES = 1000, 16 * 1024

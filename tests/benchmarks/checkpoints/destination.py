@@ -18,12 +18,12 @@ from cluster.transport.addresses import read_socket_address
 from cluster.transport.binding import open_tcp_socket
 from cluster.transport.connection import PeerHello
 from cluster.transport.stream import StreamServer
-from esnode.migration.checkpoints.blocking import DiskThreadPool
-from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
-from esnode.migration.checkpoints.staging import StagingArea
+from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
+from esnode.jobs.migration.checkpoints.client import CheckpointDownload, DownloadTicket
+from esnode.jobs.migration.checkpoints.staging import StagingArea
 from tests.support.builders.checkpoint_trees import DESTINATION, ROOMY, RequestingPeer, offered
-from tests.support.harness.checkpoint_ends import StreamCarrier
-from tests.support.harness.stream_ends import End
+from tests.support.harness.cluster.stream_ends import End
+from tests.support.harness.jobs.checkpoint_ends import StreamCarrier
 
 
 async def give(source: Path, state: Path) -> None:

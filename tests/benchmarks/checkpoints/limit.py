@@ -12,7 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-from tests.support.harness.stream_ends import End
+from tests.support.harness.cluster.stream_ends import End
 
 MIB = 2**20
 

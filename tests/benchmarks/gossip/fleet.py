@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Literal
 
 from tests.benchmarks.gossip.namespace import Network, die_with_parent
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 Kind = Literal["here", "suspect", "failed", "gone", "user"]
 START_SECONDS = 60.0

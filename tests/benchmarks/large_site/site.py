@@ -29,10 +29,10 @@ from cluster.identity.batch_admission import record_admission
 from cluster.membership.records import decode_membership_records
 from cluster.node.factory import chain_of
 from cluster.node.state_store import ClusterStateStore
-from cluster.rack.declarations import Declaration, encode_declaration
-from cluster.rack.ledger import commands
-from cluster.rack.units import SHARES_TOTAL
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from cluster.power.declarations import Declaration, encode_declaration
+from cluster.power.ledger import commands
+from cluster.power.units import SHARES_TOTAL
+from esnode.base.clock import monotonic_seconds, unix_seconds
 from tests.benchmarks.large_site.stand_ins import FLOOR_WATTS, RACK_WATTS, ROW_WATTS, StandIns
 
 TIMED_AGENT = """

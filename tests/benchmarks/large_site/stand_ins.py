@@ -18,23 +18,23 @@ from cluster.identity.operator_log import read_log
 from cluster.membership import records
 from cluster.node.factory import chain_of
 from cluster.node.state_store import ClusterStateStore
-from cluster.rack import wire as rack_wire
-from cluster.rack._all_clear import AllClear, ClearDomain
-from cluster.rack._summary_pace import summary_seconds
-from cluster.rack.freeze import active_freezes, freeze_of
-from cluster.rack.ledger import messages as ledger
-from cluster.rack.ledger import rack_report
-from cluster.rack.ledger.domain_config import domain_configs_of
-from cluster.rack.limit_schedule import levels, rack_limits
-from cluster.rack.model import RackBudgetSummary
-from cluster.rack.report import NodeReport, encode_report
-from cluster.rack.rows import STAMP_BITS, AccountReport, PowerDemand
-from cluster.rack.summary import ObservedNode, summarise
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, watts_of
+from cluster.power.freeze import active_freezes, freeze_of
+from cluster.power.ledger import messages as ledger
+from cluster.power.ledger import rack_report
+from cluster.power.ledger.domain_config import domain_configs_of
+from cluster.power.limit_schedule import levels, rack_limits
+from cluster.power.rows import STAMP_BITS, AccountReport, PowerDemand
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, watts_of
+from cluster.status import wire as rack_wire
+from cluster.status.all_clear import AllClear, ClearDomain
+from cluster.status.model import RackBudgetSummary
+from cluster.status.report import NodeReport, encode_report
+from cluster.status.summary import ObservedNode, summarise
+from cluster.status.summary_pace import summary_seconds
 from cluster.transport import tls
 from cluster.transport.stream import StreamServer
 from cluster.transport.stream_frames import Hello
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 
 FLOOR_WATTS, RACK_WATTS, ROW_WATTS = 5300, 9000, 8000  # all per node
 KIND = messages.StatementKind

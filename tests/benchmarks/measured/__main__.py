@@ -22,8 +22,8 @@ from statistics import fmean
 from typing import NamedTuple
 
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
-from esnode.readings._speed_curves import DEFAULT
+from esnode.model.speed_curves import DEFAULT
+from esnode.power.forecast.outlook import SPEED_ERROR_POINTS
 from simulations.driver import run_all
 from simulations.power.trace_node import inlet_watts
 from simulations.replay import demand_score

@@ -23,13 +23,13 @@ from pathlib import Path
 from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import write_demand_trace
 from esnode.drivers.simulated.parts import H100
-from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
+from esnode.power.forecast.outlook import SPEED_ERROR_POINTS
 from simulations.replay.demand_score import tuned_static_limits
 from tests.benchmarks.measured.cases import build_cases
 from tests.benchmarks.scoring import scores
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.nvml_racks import IDLE_WATTS, NvmlRack
-from tests.support.harness.power_racks import boottime_seconds
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.power.nvml_racks import IDLE_WATTS, NvmlRack
+from tests.support.harness.power.power_racks import boottime_seconds
 
 PLAY_SECONDS = 180
 LOADING_SECONDS = 5

@@ -20,7 +20,7 @@ from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import write_demand_trace
 from tests.benchmarks.measured.agents import ConfiguredRack, second_writer
 from tests.benchmarks.measured.cases import build_cases
-from tests.support.harness.nvml_racks import IDLE_WATTS
+from tests.support.harness.power.nvml_racks import IDLE_WATTS
 
 REST_WATTS = 900
 HALF_SECONDS = 300

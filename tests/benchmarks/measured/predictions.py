@@ -6,12 +6,12 @@ Its input is one reading of each uncapped GPU every 5 s.
 from typing import NamedTuple
 
 from esnode.drivers.simulated.parts import H100
-from esnode.power.capacity._calibration import other_draw
-from esnode.power.capacity._domain_part import Setting
-from esnode.power.capacity._forecast import forecast
-from esnode.power.capacity._prediction_cache import PredictionCache
-from esnode.sdk._forecast.demand import NodeReading
-from esnode.sdk._forecast.strict_budget import StatedGain, strict_cost
+from esnode.power.forecast.calibration import other_draw
+from esnode.power.forecast.domain_part import Setting
+from esnode.power.forecast.forecast import forecast
+from esnode.power.forecast.prediction_cache import PredictionCache
+from esnode.sdk.forecast.demand import NodeReading
+from esnode.sdk.forecast.strict_budget import StatedGain, strict_cost
 from simulations.power.trace_node import inlet_watts
 from tests.benchmarks.capacity import recorded_demand
 from tests.benchmarks.fixed_limits import layout_of

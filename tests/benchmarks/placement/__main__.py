@@ -3,7 +3,7 @@
 Compares four placement rules. All have the same jobs, machines, filters, queue and choice of GPUs
 within a machine. They differ only in their choice among the machines that have room.
 
-- **ours**: `esnode.workloads.scheduler.scoring.best`.
+- **ours**: `esnode.jobs.placement.rules.scoring.best`.
 - **best-fit**: the machine on which the fewest GPUs are left free.
 - **first-fit**: the machine whose name sorts first.
 - **random**: a random machine.
@@ -16,11 +16,11 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from esnode.workloads.scheduler.decide import Choice, Placed, decide
-from esnode.workloads.scheduler.patience import patient_until
-from esnode.workloads.scheduler.preemption import PreemptionHistory
-from esnode.workloads.scheduler.request import ResourceRequest
-from esnode.workloads.scheduler.scoring import Candidate, best
+from esnode.jobs.placement.rules.decide import Choice, Placed, decide
+from esnode.jobs.placement.rules.patience import patient_until
+from esnode.jobs.placement.rules.preemption import PreemptionHistory
+from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.jobs.placement.rules.scoring import Candidate, best
 from tests.benchmarks.measuring import machine_line
 from tests.benchmarks.placement.trace import (
     ARRIVAL_HOURS,

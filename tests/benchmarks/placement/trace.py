@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO, GpuModel
-from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.jobs.placement.rules.request import ResourceRequest
 
 JOB_COUNT = 1000
 NODE_COUNT = 200

@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from esnode.drivers.simulated.parts import CURVES, SUPPLY_EFFICIENCY_RATIO
-from esnode.workloads.scheduler.curves import peak_work
-from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
-from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.jobs.placement.rules.curves import peak_work
+from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
+from esnode.jobs.placement.rules.request import ResourceRequest
 from tests.benchmarks.placement.trace import GPUS, Arrival, Node
 
 SPEED_SIGMA = 0.2

@@ -14,15 +14,15 @@ from statistics import median
 import httpx
 import trio
 
-from esnode.runtime.clock import unix_seconds
-from esnode.workloads._model.ids import make_job_id
-from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.records import Submitted
-from esnode.workloads._model.state import encode_stored_spec
+from esnode.base.clock import unix_seconds
+from esnode.jobs.model.ids import make_job_id
+from esnode.jobs.model.journal import JobJournal
+from esnode.jobs.model.records import Submitted
+from esnode.jobs.model.state import encode_stored_spec
 from tests.benchmarks.measuring import cpu_seconds
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_agents import end_all
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_agents import end_all
+from tests.support.harness.power.power_racks import PowerRack
 
 NAMES = ("gpu-01", "gpu-02", "gpu-03", "gpu-04")
 _FLAGS = ("--hardware", "simulated:h100x2", "--jobs-from-peers", "all")

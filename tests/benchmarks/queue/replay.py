@@ -12,18 +12,18 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import NamedTuple
 
-from cluster.rack.migration._queue_rules import QueueRules
-from esnode._cluster_jobs.queue.cluster_scheduler import AT_ONCE_MAX, RETRY_SECONDS
-from esnode.workloads._placement.cluster_queue import _DEPARTURE_SECONDS
-from esnode.workloads.scheduler._cluster_order import (
+from cluster.migration.queue_rules import QueueRules
+from esnode.jobs.cluster.queue.cluster_scheduler import AT_ONCE_MAX, RETRY_SECONDS
+from esnode.jobs.placement.cluster_queue import _DEPARTURE_SECONDS
+from esnode.jobs.placement.rules.cluster_order import (
     QueueState,
     Turn,
     _allocation,
     listed_job,
     plan_queue,
 )
-from esnode.workloads.scheduler._holds import freed_at
-from esnode.workloads.scheduler._queue_report import (
+from esnode.jobs.placement.rules.holds import freed_at
+from esnode.jobs.placement.rules.queue_report import (
     GROUPS_MAX,
     LISTED_JOBS_MAX,
     Allocation,
@@ -31,8 +31,8 @@ from esnode.workloads.scheduler._queue_report import (
     QueueReport,
     WaitingJob,
 )
-from esnode.workloads.scheduler.queueing import RESERVING_SECONDS, effective_priority
-from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.jobs.placement.rules.queueing import RESERVING_SECONDS, effective_priority
+from esnode.jobs.placement.rules.request import ResourceRequest
 from tests.benchmarks.queue.trace import GPUS_PER_NODE, Submission, node_names
 
 FAIR = QueueRules()

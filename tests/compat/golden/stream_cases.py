@@ -27,11 +27,18 @@ from cluster.membership.records import (
     fingerprint_of,
 )
 from cluster.node.factory import chain_of
-from cluster.rack.model import GpuDigest, JobCounts, NodeState, RackBudgetSummary, RackState, Total
-from cluster.rack.report import NodeReport, decode_report, encode_report
-from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
-from cluster.rack.units import BudgetVersion, Epoch, PowerDomainId
-from cluster.rack.wire import (
+from cluster.power.rows import AccountReport, Credit, PendingTransfer, PowerDemand
+from cluster.power.units import BudgetVersion, Epoch, PowerDomainId
+from cluster.status.model import (
+    GpuDigest,
+    JobCounts,
+    NodeState,
+    RackBudgetSummary,
+    RackState,
+    Total,
+)
+from cluster.status.report import NodeReport, decode_report, encode_report
+from cluster.status.wire import (
     decode_node_state,
     decode_rack_state,
     encode_node_state,

@@ -15,9 +15,9 @@ import pytest
 
 from esnode import __version__
 from tests.compat.release import COMMITS
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.peer_processes import find_program
-from tests.support.harness.systemd_hosts import run
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.third_party.peer_processes import find_program
 
 
 class Packages:

@@ -9,9 +9,9 @@ import tomllib
 import pytest
 import yaml
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.machines.systemd_hosts import run, systemd_hosts
 from tests.support.harness.programs import write_program
-from tests.support.harness.systemd_hosts import run, systemd_hosts
 
 pytestmark = pytest.mark.peers
 

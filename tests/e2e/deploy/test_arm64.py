@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 pytestmark = pytest.mark.slow
 

@@ -13,15 +13,15 @@ from string import Template
 import pytest
 
 from esnode.drivers.simulated.store import Store
-from tests.support.harness.agents import esnode_command, wait_until
-from tests.support.harness.consoles import in_terminal
-from tests.support.harness.monitoring_stack import (
+from tests.support.harness.agent.agents import esnode_command, wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack
+from tests.support.harness.third_party.monitoring_stack import (
     DASHBOARDS,
     RULES,
     VARIABLES,
     discovering_prometheus,
 )
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.views.consoles import in_terminal
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow]
 BUSY, IDLE = NAMES[:2]

@@ -9,8 +9,8 @@ import re
 import pytest
 
 from tests.support.builders.package_config import CONFIG
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.systemd_hosts import systemd_host
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.machines.systemd_hosts import systemd_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, needs_root
-from tests.support.harness.peer_processes import find_program
-from tests.support.harness.systemd_hosts import run
+from tests.support.harness.agent.agents import REPOSITORY, needs_root
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.third_party.peer_processes import find_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.peers, needs_root]
 

@@ -8,10 +8,10 @@ import pytest
 from packaging.requirements import Requirement
 
 from tests.e2e.deploy.conftest import Packages, served
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.peer_processes import find_program
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.machines.systemd_hosts import run
 from tests.support.harness.programs import write_program
-from tests.support.harness.systemd_hosts import run
+from tests.support.harness.third_party.peer_processes import find_program
 
 DEPLOY = REPOSITORY / "deploy"
 OTHER_ARCH = "arm64" if Packages.arch == "amd64" else "amd64"

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.kubelets import kubelets
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.third_party.kubelets import kubelets
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow]
 

@@ -14,11 +14,11 @@ import pytest
 import yaml
 
 from esnode import __version__
-from esnode.runtime.state_dir import announced_address
-from tests.support.harness.agents import REPOSITORY, ask, needs_root, run_esnode, wait_until
-from tests.support.harness.kubernetes import PROGRAMS, control_plane
-from tests.support.harness.pods import container_command
-from tests.support.harness.systemd_hosts import run
+from esnode.base.state_dir import announced_address
+from tests.support.harness.agent.agents import REPOSITORY, ask, needs_root, run_esnode, wait_until
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.third_party.kubernetes import PROGRAMS, control_plane
+from tests.support.harness.third_party.pods import container_command
 
 pytestmark = [
     pytest.mark.peers,

@@ -13,10 +13,10 @@ import pytest
 from tests.support.builders.expositions import samples_of
 from tests.support.builders.host_trees import write_tree
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import REPOSITORY, run_esnode, running_agent, wait_until
-from tests.support.harness.monitoring_stack import DASHBOARDS, RULES, VARIABLES
-from tests.support.harness.peer_processes import find_program
-from tests.support.harness.systemd_hosts import run
+from tests.support.harness.agent.agents import REPOSITORY, run_esnode, running_agent, wait_until
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.third_party.monitoring_stack import DASHBOARDS, RULES, VARIABLES
+from tests.support.harness.third_party.peer_processes import find_program
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow]
 

@@ -12,25 +12,25 @@ import pytest
 
 from tests.support.builders.meters import config_text, table
 from tests.support.fakes.redfish import linked_pdus, reading, redfish_service
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     REPOSITORY,
     clean_environment,
     run_esnode,
     running_agent,
     wait_until,
 )
-from tests.support.harness.job_agents import end_all, order
-from tests.support.harness.monitoring_stack import (
+from tests.support.harness.jobs.job_agents import end_all, order
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.programs import write_program
+from tests.support.harness.third_party.monitoring_stack import (
     DASHBOARDS,
     DOCKER,
     RULES,
     VARIABLES,
     discovering_prometheus,
 )
-from tests.support.harness.paced_training import REPORTED_STEPS
-from tests.support.harness.peer_processes import find_program
-from tests.support.harness.programs import write_program
-from tests.support.harness.systemd_hosts import run
+from tests.support.harness.third_party.peer_processes import find_program
+from tests.support.harness.training.paced_training import REPORTED_STEPS
 
 pytestmark = pytest.mark.peers
 

@@ -6,8 +6,8 @@ import zipfile
 import pytest
 
 from tests.support.builders.package_config import CONFIG
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.systemd_hosts import run, systemd_host
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.machines.systemd_hosts import run, systemd_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

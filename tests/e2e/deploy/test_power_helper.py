@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     clean_environment,
     esnode_command,
     run_esnode,

@@ -5,11 +5,11 @@ import shlex
 
 import pytest
 
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 from tests.support.builders.package_config import CONFIG
-from tests.support.harness.agents import REPOSITORY, clean_environment
-from tests.support.harness.prometheus_server import backfill, prometheus_in
-from tests.support.harness.systemd_hosts import run, systemd_hosts
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment
+from tests.support.harness.machines.systemd_hosts import run, systemd_hosts
+from tests.support.harness.third_party.prometheus_server import backfill, prometheus_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

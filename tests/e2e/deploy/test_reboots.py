@@ -10,9 +10,9 @@ import shutil
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import wait_until
-from tests.support.harness.systemd_hosts import run
-from tests.support.harness.virtual_machine import virtual_machine
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.machines.virtual_machine import virtual_machine
 
 pytestmark = pytest.mark.slow
 

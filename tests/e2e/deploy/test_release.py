@@ -15,9 +15,9 @@ import tarfile
 import pytest
 
 from tests.e2e.deploy.conftest import Packages, served
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.peer_processes import find_program
-from tests.support.harness.systemd_hosts import run
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.third_party.peer_processes import find_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -129,7 +129,7 @@ def test_sdist_runs_its_own_tests(packages, tmp_path):
     pytest_there = (*environment, sys.executable, "-m", "pytest", "-q")
 
     assert "tests/unit/esnode/" in run(*pytest_there, "--collect-only", cwd=source)
-    assert " passed" in run(*pytest_there, "tests/unit/esnode/runtime", cwd=source)
+    assert " passed" in run(*pytest_there, "tests/unit/esnode/base", cwd=source)
 
 
 def test_macos_archive_has_the_libraries_that_it_loads_and_no_build_path(packages):

@@ -6,9 +6,9 @@ import shlex
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, eventually
-from tests.support.harness.manual import bash_blocks
-from tests.support.harness.systemd_hosts import run, systemd_host
+from tests.support.harness.agent.agents import REPOSITORY, eventually
+from tests.support.harness.machines.systemd_hosts import run, systemd_host
+from tests.support.harness.views.manual import bash_blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

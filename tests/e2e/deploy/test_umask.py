@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent
+from tests.support.harness.agent.agents import run_esnode, running_agent
 
 
 @pytest.mark.process

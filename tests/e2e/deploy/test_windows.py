@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
-from tests.support.harness.agents import REPOSITORY, samples, wait_until
-from tests.support.harness.peer_processes import find_program
-from tests.support.harness.power_racks import PowerRack
-from tests.support.harness.systemd_hosts import run
-from tests.support.harness.wine import windows_path, windows_with
+from tests.support.harness.agent.agents import REPOSITORY, samples, wait_until
+from tests.support.harness.machines.systemd_hosts import run
+from tests.support.harness.machines.wine import windows_path, windows_with
+from tests.support.harness.power.power_racks import PowerRack
+from tests.support.harness.third_party.peer_processes import find_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

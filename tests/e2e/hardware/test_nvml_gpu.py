@@ -8,11 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from esnode.base.clock import monotonic_seconds
 from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.device_files import own_device_files
 from esnode.drivers.nvml import NvmlDriver
-from esnode.readings.gpu import GpuIdentity
-from esnode.runtime.clock import monotonic_seconds
+from esnode.model.readings.gpu import GpuIdentity
 
 pytestmark = pytest.mark.gpu
 

@@ -13,11 +13,11 @@ import httpx
 import psutil
 import pytest
 
-from esnode.daemon._alerts.sender import ROUND_SECONDS
+from esnode.agent.alerts.sender import ROUND_SECONDS
 from tests.support.builders.profiles import BUSY, policy
-from tests.support.harness.agents import run_esnode, slowness, wait_until
-from tests.support.harness.policy_agents import apply, esnode, policy_agent
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import run_esnode, slowness, wait_until
+from tests.support.harness.control.policy_agents import apply, esnode, policy_agent
+from tests.support.harness.power.power_racks import PowerRack
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.harness.agents import needs_root
-from tests.support.harness.job_processes import GIVEN, bench
+from tests.support.harness.agent.agents import needs_root
+from tests.support.harness.jobs.job_processes import GIVEN, bench
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, needs_root]
 

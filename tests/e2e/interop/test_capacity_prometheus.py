@@ -16,11 +16,11 @@ import httpx
 import pytest
 import trustme
 
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 from tests.support.builders.power_logs import FORMS, History, estimate_of, result_of
-from tests.support.harness.agents import REPOSITORY, run_esnode
-from tests.support.harness.html_pages import read_page
-from tests.support.harness.prometheus_server import backfill, prometheus_in
+from tests.support.harness.agent.agents import REPOSITORY, run_esnode
+from tests.support.harness.third_party.prometheus_server import backfill, prometheus_in
+from tests.support.harness.views.html_pages import read_page
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("capacity-prometheus")]
 

@@ -6,9 +6,9 @@ import contextlib
 
 import pytest
 
-from tests.support.harness.differential import Products
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.differential import Products
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow, pytest.mark.xdist_group("side-effects")]
 

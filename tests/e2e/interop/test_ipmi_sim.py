@@ -13,7 +13,7 @@ from esnode.cli.bundle.raw_sources import _read_bmc
 from esnode.drivers.ipmi import ProcessRunner
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.collectors.ipmi_total import IpmiTotalCollector
-from tests.support.harness.agents import wait_until
+from tests.support.harness.agent.agents import wait_until
 
 pytestmark = [
     pytest.mark.peers,

@@ -11,22 +11,21 @@ import pytest
 import trio
 import yaml
 
-from cluster.rack.migration.causes import Cause
+from cluster.migration.causes import Cause
+from esnode.base.clock import unix_seconds
 from esnode.config import KEYS
-from esnode.kubernetes.client import KubernetesClient
-from esnode.kubernetes.pods import PodWatch
-from esnode.kubernetes.settings import KubernetesSettings
-from esnode.runtime.clock import unix_seconds
-from esnode.schedulers.kubernetes.api import ApiError, NodeApi
-from esnode.schedulers.kubernetes.backend import KubernetesBackend
-from esnode.schedulers.kubernetes.objects import has_condition, taints_of
-from esnode.schedulers.model import Headroom, Migration, Reason, SchedulerError, Step
+from esnode.control.schedulers.kubernetes.api import ApiError, NodeApi
+from esnode.control.schedulers.kubernetes.backend import KubernetesBackend
+from esnode.control.schedulers.kubernetes.client import KubernetesClient
+from esnode.control.schedulers.kubernetes.objects import has_condition, taints_of
+from esnode.control.schedulers.kubernetes.pods import PodWatch
+from esnode.control.schedulers.kubernetes.settings import KubernetesSettings
+from esnode.control.schedulers.model import Headroom, Migration, Reason, SchedulerError, Step
 from tests.support.builders.profiles import ALWAYS, policy
 from tests.support.fakes import kubelets
-from tests.support.harness.agents import REPOSITORY, running_agent, wait_until
-from tests.support.harness.kubernetes import control_plane
-from tests.support.harness.policy_agents import apply, esnode, wait_for_limits
-from tests.support.harness.scheduler_agents import (
+from tests.support.harness.agent.agents import REPOSITORY, running_agent, wait_until
+from tests.support.harness.control.policy_agents import apply, esnode, wait_for_limits
+from tests.support.harness.control.scheduler_agents import (
     FLAGS,
     check_health_drains,
     cool,
@@ -36,6 +35,7 @@ from tests.support.harness.scheduler_agents import (
     wait_for_job,
     wait_for_text,
 )
+from tests.support.harness.third_party.kubernetes import control_plane
 
 pytestmark = [pytest.mark.peers, pytest.mark.xdist_group("kubernetes-scheduling")]
 MANIFESTS = REPOSITORY / "deploy/k8s"
@@ -329,8 +329,8 @@ async def test_evicted_pod_that_exits_with_zero_fails_the_migration(cluster):
 
 
 async def test_search_for_a_destination_reads_few_pages_and_continues(cluster, monkeypatch):
-    monkeypatch.setattr("esnode.schedulers.kubernetes.backend.PAGE_SIZE", 1)
-    monkeypatch.setattr("esnode.schedulers.kubernetes.backend._PAGES_MAX", 1)
+    monkeypatch.setattr("esnode.control.schedulers.kubernetes.backend.PAGE_SIZE", 1)
+    monkeypatch.setattr("esnode.control.schedulers.kubernetes.backend._PAGES_MAX", 1)
     deploy(cluster, "Deployment", "seeks")
     async with backend_on_n1(cluster) as backend:
         (job,) = await backend.read_jobs(frozenset())

@@ -11,8 +11,8 @@ import psutil
 import pytest
 
 from tests.support.builders.gguf_models import write_tiny_model
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 SERVER = shutil.which("llama-server")
 pytestmark = [

@@ -6,10 +6,10 @@ import pytest
 import trustme
 from paho.mqtt import publish
 
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 from tests.support.builders.meters import table
-from tests.support.harness.agents import wait_until
-from tests.support.harness.meter_servers import SECRET, mosquitto, poll_once, polling
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.third_party.meter_servers import SECRET, mosquitto, poll_once, polling
 
 pytestmark = pytest.mark.peers
 LOGIN = {"username": "esnode", "password": SECRET}

@@ -20,8 +20,8 @@ from tests.support.fakes.redfish import (
     reading,
     redfish_service,
 )
-from tests.support.harness.agents import run_esnode
-from tests.support.harness.meter_servers import SECRET, poll_once, polling
+from tests.support.harness.agent.agents import run_esnode
+from tests.support.harness.third_party.meter_servers import SECRET, poll_once, polling
 
 
 def read(service, **keys):

@@ -10,8 +10,8 @@ import trio
 from esnode.power.measure.external_meters.poller import MeterPoller
 from tests.support.builders.meters import table
 from tests.support.fakes.redfish import ROOT, collection, link, linked_pdus, redfish_service
-from tests.support.harness.agents import wait_until
-from tests.support.harness.meter_servers import poll_once, polling
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.third_party.meter_servers import poll_once, polling
 
 PDU = "PowerEquipment/RackPDUs/1"
 

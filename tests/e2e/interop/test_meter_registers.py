@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.support.builders.meters import table
-from tests.support.harness.meter_servers import poll_once, polling, python_server
+from tests.support.harness.third_party.meter_servers import poll_once, polling, python_server
 
 pytestmark = pytest.mark.peers
 

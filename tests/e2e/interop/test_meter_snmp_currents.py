@@ -13,8 +13,14 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.builders.meters import config_text, table
-from tests.support.harness.agents import run_esnode
-from tests.support.harness.meter_servers import SECRET, SENTRY_CORD, Snmpd, poll_once, polling
+from tests.support.harness.agent.agents import run_esnode
+from tests.support.harness.third_party.meter_servers import (
+    SECRET,
+    SENTRY_CORD,
+    Snmpd,
+    poll_once,
+    polling,
+)
 
 pytestmark = pytest.mark.peers
 

@@ -10,11 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.metrics import METRICS, MetricsView
-from esnode.metrics._alias_sets import ALIASES
-from esnode.metrics.alias_rows import SUCCESSORS
-from esnode.metrics.aliases_system import NOT_SERVED
-from esnode.readings.sample import Reading
+from esnode.model.readings.sample import Reading
 from esnode.telemetry.collectors.cpu import CpuCollector
 from esnode.telemetry.collectors.disk import DiskCollector
 from esnode.telemetry.collectors.hardware import HardwareCollector
@@ -24,11 +20,15 @@ from esnode.telemetry.collectors.network_detail import NetworkDetailCollector
 from esnode.telemetry.collectors.power import PowerCollector
 from esnode.telemetry.collectors.rdma import RdmaCollector
 from esnode.telemetry.collectors.system import SystemCollector
+from esnode.telemetry.metrics import METRICS, MetricsView
+from esnode.telemetry.metrics.alias_rows import SUCCESSORS
+from esnode.telemetry.metrics.alias_sets import ALIASES
+from esnode.telemetry.metrics.aliases_system import NOT_SERVED
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 from tests.support.builders.host_trees import root_of
 from tests.support.builders.samples import sample
-from tests.support.harness.agents import ask
-from tests.support.harness.peer_processes import node_exporter
+from tests.support.harness.agent.agents import ask
+from tests.support.harness.third_party.peer_processes import node_exporter
 
 pytestmark = pytest.mark.peers
 

@@ -4,9 +4,9 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from esnode.runtime.clock import unix_seconds
-from tests.support.harness.agents import AgentProcess, ask, running_agent, samples, wait_until
-from tests.support.harness.peer_processes import node_exporter
+from esnode.base.clock import unix_seconds
+from tests.support.harness.agent.agents import AgentProcess, ask, running_agent, samples, wait_until
+from tests.support.harness.third_party.peer_processes import node_exporter
 
 pytestmark = pytest.mark.peers
 

@@ -13,9 +13,9 @@ import psutil
 import pytest
 
 from tests.support.fakes.chat_services import chat_services
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.policy_agents import esnode, policy_agent
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.control.policy_agents import esnode, policy_agent
+from tests.support.harness.power.power_racks import PowerRack
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 

@@ -4,10 +4,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness import nut
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import PowerRack
-from tests.support.harness.temporary_limits import is_within, loaded_rack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import PowerRack
+from tests.support.harness.power.temporary_limits import is_within, loaded_rack
+from tests.support.harness.third_party import nut
 
 pytestmark = [
     pytest.mark.process,

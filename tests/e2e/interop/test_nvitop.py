@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.nvml_agents import agent_over, wait_for_ups
+from tests.support.harness.hardware.nvml_agents import agent_over, wait_for_ups
 
 pytestmark = pytest.mark.peers
 

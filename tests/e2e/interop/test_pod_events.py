@@ -13,15 +13,15 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
-from esnode.kubernetes import client, reflector
-from esnode.kubernetes.client import KubernetesClient, KubernetesError
-from esnode.kubernetes.pods import PodWatch
-from esnode.kubernetes.settings import KubernetesSettings
-from esnode.runtime.clock import unix_seconds
-from tests.support.harness.agents import running_agent, wait_until
-from tests.support.harness.hosts import until
-from tests.support.harness.kubernetes import control_plane
-from tests.support.harness.policy_agents import esnode
+from esnode.base.clock import unix_seconds
+from esnode.control.schedulers.kubernetes import client, reflector
+from esnode.control.schedulers.kubernetes.client import KubernetesClient, KubernetesError
+from esnode.control.schedulers.kubernetes.pods import PodWatch
+from esnode.control.schedulers.kubernetes.settings import KubernetesSettings
+from tests.support.harness.agent.agents import running_agent, wait_until
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.control.policy_agents import esnode
+from tests.support.harness.third_party.kubernetes import control_plane
 
 pytestmark = pytest.mark.peers
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
-from tests.support.harness.peer_processes import find_program, prometheus
+from tests.support.harness.agent.agents import AgentProcess, run_esnode, running_agent, wait_until
+from tests.support.harness.third_party.peer_processes import find_program, prometheus
 
 pytestmark = pytest.mark.peers
 

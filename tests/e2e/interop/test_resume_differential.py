@@ -11,11 +11,12 @@ from dataclasses import replace
 
 import pytest
 
-from esnode._instrument import has_unfinished_training, read_reports
-from esnode._instrument.esnode_hook.environment import AVOIDS_LINKS
+from esnode.jobs.hook import has_unfinished_training, read_reports
+from esnode.jobs.hook.esnode_hook.environment import AVOIDS_LINKS
 from tests.support.builders.training_scripts import generate
-from tests.support.harness.agents import wait_until
-from tests.support.harness.differential import (
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.slow_cases import seeds
+from tests.support.harness.training.differential import (
     INEXACT,
     STARTED_OVER,
     Products,
@@ -24,9 +25,8 @@ from tests.support.harness.differential import (
     run_generated,
     run_stopped,
 )
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.slow_cases import seeds
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.peers, pytest.mark.xdist_group("differential")]
 slow = pytest.mark.slow

@@ -10,9 +10,9 @@ import shutil
 
 import pytest
 
-from tests.support.harness.differential import STARTED_OVER, Products, compare, run_stopped
-from tests.support.harness.hooked_jobs import ForkServer, FreshInterpreters, HookedJob
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.differential import STARTED_OVER, Products, compare, run_stopped
+from tests.support.harness.training.hooked_jobs import ForkServer, FreshInterpreters, HookedJob
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow, pytest.mark.xdist_group("habits")]
 

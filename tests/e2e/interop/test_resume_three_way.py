@@ -9,9 +9,9 @@ import contextlib
 import pytest
 
 from tests.support.builders.stateful_scripts import FEATURES, StatefulScript, generate
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.three_way import DIFFERENT, SAME, Trial, broken_promises
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.three_way import DIFFERENT, SAME, Trial, broken_promises
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow, pytest.mark.xdist_group("three-way")]
 

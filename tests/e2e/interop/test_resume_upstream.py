@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.differential import STARTED_OVER, run_stopped
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.training_programs import PROGRAMS, training_environment
+from tests.support.harness.training.differential import STARTED_OVER, run_stopped
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow, pytest.mark.xdist_group("upstream")]
 

@@ -10,20 +10,16 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import REPOSITORY, esnode_command, running_agent, wait_until
-from tests.support.harness.consoles import in_terminal
-from tests.support.harness.ignored_conditions import QUIET_HOST, follow_advice
-from tests.support.harness.manual import bash_blocks, run_script
-from tests.support.harness.policy_agents import (
+from tests.support.harness.agent.agents import REPOSITORY, esnode_command, running_agent, wait_until
+from tests.support.harness.agent.ignored_conditions import QUIET_HOST, follow_advice
+from tests.support.harness.control.policy_agents import (
     apply,
     esnode,
     limits_once_read,
     wait_for_limits,
     wait_for_status,
 )
-from tests.support.harness.power_racks import NAMES
-from tests.support.harness.programs import write_program
-from tests.support.harness.scheduler_agents import (
+from tests.support.harness.control.scheduler_agents import (
     FLAGS,
     SlurmRack,
     check_health_drains,
@@ -33,7 +29,11 @@ from tests.support.harness.scheduler_agents import (
     wait_for_job,
     wait_for_text,
 )
-from tests.support.harness.slurm import slurm_cluster
+from tests.support.harness.power.power_racks import NAMES
+from tests.support.harness.programs import write_program
+from tests.support.harness.third_party.slurm import slurm_cluster
+from tests.support.harness.views.consoles import in_terminal
+from tests.support.harness.views.manual import bash_blocks, run_script
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = NAMES

@@ -8,16 +8,16 @@ import sys
 import pytest
 import trio
 
-from cluster.rack.migration.causes import Cause
+from cluster.migration.causes import Cause
+from esnode.base.clock import unix_seconds
 from esnode.config import Config
-from esnode.runtime.clock import unix_seconds
-from esnode.schedulers.model import Headroom, Migration, Reason, SchedulerError, Step
-from esnode.schedulers.slurm.backend import SlurmBackend
-from esnode.schedulers.slurm.client import SlurmClient
-from esnode.schedulers.slurm.records import NodeRecord, expand
-from esnode.schedulers.slurm.requeue import Requeuer
-from tests.support.harness.agents import wait_until
-from tests.support.harness.slurm import slurm_cluster
+from esnode.control.schedulers.model import Headroom, Migration, Reason, SchedulerError, Step
+from esnode.control.schedulers.slurm.backend import SlurmBackend
+from esnode.control.schedulers.slurm.client import SlurmClient
+from esnode.control.schedulers.slurm.records import NodeRecord, expand
+from esnode.control.schedulers.slurm.requeue import Requeuer
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.third_party.slurm import slurm_cluster
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("slurm-backend")]
 HEAT = Reason(Cause.HEAT, 'GPU 0 is "hot"\nState=DOWN')

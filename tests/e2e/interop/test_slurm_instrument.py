@@ -9,12 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from esnode._instrument import STATE_FOLDER, read_status
-from tests.support.harness.agents import wait_until
-from tests.support.harness.hooked_jobs import TIMEOUT_SECONDS, Attempt
-from tests.support.harness.manual import bash_blocks
-from tests.support.harness.slurm import SEARCH_PATH, slurm_cluster
-from tests.support.harness.training_programs import (
+from esnode.jobs.hook import STATE_FOLDER, read_status
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.third_party.slurm import SEARCH_PATH, slurm_cluster
+from tests.support.harness.training.hooked_jobs import TIMEOUT_SECONDS, Attempt
+from tests.support.harness.training.training_programs import (
     HOST_RANK,
     LIGHTNING,
     LOOP_COUNTER,
@@ -22,6 +21,7 @@ from tests.support.harness.training_programs import (
     TRAINER,
     training_environment,
 )
+from tests.support.harness.views.manual import bash_blocks
 
 pytestmark = pytest.mark.peers
 slow = pytest.mark.slow

@@ -6,9 +6,9 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.builders.training_cases import NODE_BUDGET_WATTS, training_case, training_job
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.slurm import slurm_cluster
-from tests.support.harness.training_racks import SLURM_NODES, SlurmTrainingRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.third_party.slurm import slurm_cluster
+from tests.support.harness.training.training_racks import SLURM_NODES, SlurmTrainingRack
 
 pytestmark = pytest.mark.process
 STEPS = 200

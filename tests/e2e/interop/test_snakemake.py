@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, clean_environment, slowness, wait_until
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.power_racks import NAMES
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment, slowness, wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import NAMES
 
 pytestmark = [
     pytest.mark.process,

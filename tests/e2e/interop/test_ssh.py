@@ -14,14 +14,14 @@ from pathlib import Path
 import psutil
 import pytest
 
+from esnode.base.clock import unix_seconds
 from esnode.client import fetch_status, request_document
 from esnode.connection import ConnectionFailed, open_endpoint
 from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_note
-from esnode.runtime.clock import unix_seconds
 from tests.compat.racks import eventually
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     REPOSITORY,
     clean_environment,
     esnode_command,
@@ -29,11 +29,11 @@ from tests.support.harness.agents import (
     running_agent,
     wait_until,
 )
-from tests.support.harness.consoles import in_terminal
-from tests.support.harness.policy_agents import write_profile
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.control.policy_agents import write_profile
+from tests.support.harness.power.power_racks import PowerRack
 from tests.support.harness.programs import dies
-from tests.support.harness.sshd import PASSWORD, UIDS, needs_sshd, running_sshd
+from tests.support.harness.third_party.sshd import PASSWORD, UIDS, needs_sshd, running_sshd
+from tests.support.harness.views.consoles import in_terminal
 
 pytestmark = [pytest.mark.process, pytest.mark.peers, pytest.mark.xdist_group("ssh"), needs_sshd]
 needs_tmux = pytest.mark.skipif(shutil.which("tmux") is None, reason="tmux is not installed")

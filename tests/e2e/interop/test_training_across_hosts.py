@@ -8,10 +8,10 @@ import tempfile
 
 import pytest
 
-from esnode._instrument import STATE_FOLDER, install
-from tests.support.harness import netns
-from tests.support.harness.hooked_jobs import Attempt
-from tests.support.harness.training_programs import (
+from esnode.jobs.hook import STATE_FOLDER, install
+from tests.support.harness.cluster import netns
+from tests.support.harness.training.hooked_jobs import Attempt
+from tests.support.harness.training.training_programs import (
     HOST_RANK,
     LOOP_HOOK,
     TRAINER,

@@ -6,10 +6,10 @@ import shutil
 
 import pytest
 
-from esnode._instrument import state_folder
-from tests.support.harness.agents import wait_until
-from tests.support.harness.hooked_jobs import ForkServer, HookedJob
-from tests.support.harness.training_programs import (
+from esnode.jobs.hook import state_folder
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training.training_programs import (
     LIGHTNING,
     LOOP_HOOK,
     PROGRAMS,

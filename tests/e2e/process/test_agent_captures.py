@@ -13,8 +13,8 @@ from tests.support.fakes.nvml_library.captures import (
     read_rows,
 )
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import AgentProcess
-from tests.support.harness.nvml_agents import agent_over, wait_for_ups
+from tests.support.harness.agent.agents import AgentProcess
+from tests.support.harness.hardware.nvml_agents import agent_over, wait_for_ups
 
 pytestmark = pytest.mark.process
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from esnode.api.listener import WRITE_STALL_SECONDS
-from esnode.api.server import CONNECTIONS_MAX
-from tests.support.harness.agents import AgentProcess, running_agent, slowness, wait_until
+from esnode.agent.api.listener import WRITE_STALL_SECONDS
+from esnode.agent.api.server import CONNECTIONS_MAX
+from tests.support.harness.agent.agents import AgentProcess, running_agent, slowness, wait_until
 
 pytestmark = pytest.mark.process
 

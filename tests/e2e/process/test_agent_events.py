@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.fakes.nvml_library.library import XID_EVENT, NvmlLibrary, uuid_of
-from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
-from tests.support.harness.nvml_agents import agent_over, wait_for_ups
+from tests.support.harness.agent.agents import AgentProcess, run_esnode, running_agent, wait_until
+from tests.support.harness.hardware.nvml_agents import agent_over, wait_for_ups
 
 SIMULATED = ("--hardware", "simulated:h100x2", "--scrape-interval", "200ms")
 ADDRESS = "0000:f1:00"

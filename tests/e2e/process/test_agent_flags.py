@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import run_esnode
+from tests.support.harness.agent.agents import run_esnode
 
 pytestmark = pytest.mark.process
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.support.builders.host_trees import write_tree
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
 
 pytestmark = pytest.mark.process
 

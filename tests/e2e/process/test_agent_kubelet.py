@@ -8,8 +8,8 @@ import pytest
 
 from tests.support.fakes.kubelets import answering, container, kubelet, pod, silent
 from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
-from tests.support.harness.agents import wait_until
-from tests.support.harness.nvml_agents import agent_over, source, wait_for_ups
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.hardware.nvml_agents import agent_over, source, wait_for_ups
 
 pytestmark = pytest.mark.process
 

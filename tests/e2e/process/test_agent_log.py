@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import AgentProcess, run_esnode, started_agent, wait_until
-from tests.support.harness.job_agents import order
+from tests.support.harness.agent.agents import AgentProcess, run_esnode, started_agent, wait_until
+from tests.support.harness.jobs.job_agents import order
 
 pytestmark = pytest.mark.process
 

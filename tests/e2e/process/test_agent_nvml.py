@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.fakes.nvml_library.library import UNSUPPORTED, NvmlLibrary, uuid_of
-from tests.support.harness.agents import AgentProcess, wait_until
-from tests.support.harness.nvml_agents import agent_over, gpus, source, ups, wait_for_ups
+from tests.support.harness.agent.agents import AgentProcess, wait_until
+from tests.support.harness.hardware.nvml_agents import agent_over, gpus, source, ups, wait_for_ups
 
 pytestmark = pytest.mark.process
 

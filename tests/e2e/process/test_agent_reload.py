@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     AgentProcess,
     run_esnode,
     running_agent,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     AgentProcess,
     needs_root,
     private_mounts,

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness import policy_agents
-from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
-from tests.support.harness.forked_commands import forked_commands
+from tests.support.harness.agent.agents import AgentProcess, run_esnode, running_agent, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.control import policy_agents
 
 pytestmark = pytest.mark.process
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.host_trees import FOLDER, write_tree
-from tests.support.harness.agents import AgentProcess, needs_root, running_agent, wait_until
+from tests.support.harness.agent.agents import AgentProcess, needs_root, running_agent, wait_until
 from tests.support.harness.programs import dies, write_program
 
 pytestmark = pytest.mark.process

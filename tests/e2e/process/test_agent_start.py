@@ -5,10 +5,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.agent.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import request_document, socket_endpoint
-from tests.support.harness.agents import run_esnode, slowness, started_agent, wait_until
-from tests.support.harness.operated_racks import FLAGS, Rack
+from tests.support.harness.agent.agents import run_esnode, slowness, started_agent, wait_until
+from tests.support.harness.agent.operated_racks import FLAGS, Rack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 

@@ -11,7 +11,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.host_trees import write_tree
-from tests.support.harness.agents import AgentProcess, running_agent, started_agent, wait_until
+from tests.support.harness.agent.agents import (
+    AgentProcess,
+    running_agent,
+    started_agent,
+    wait_until,
+)
 
 pytestmark = pytest.mark.process
 

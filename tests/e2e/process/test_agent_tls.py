@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.support.harness.agents import run_esnode, started_agent, wait_until
+from tests.support.harness.agent.agents import run_esnode, started_agent, wait_until
 
 pytestmark = pytest.mark.process
 

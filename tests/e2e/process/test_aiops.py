@@ -11,10 +11,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_agents import end_all, jobs, submit, wait_for
-from tests.support.harness.policy_agents import esnode, wait_for_limits
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.control.policy_agents import esnode, wait_for_limits
+from tests.support.harness.jobs.job_agents import end_all, jobs, submit, wait_for
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, clean_environment
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment
 
 pytestmark = pytest.mark.process
 

@@ -7,7 +7,7 @@ import tarfile
 import pytest
 
 from esnode.cli.bundle.redaction import Redactor
-from tests.support.harness.agents import run_esnode, running_agent
+from tests.support.harness.agent.agents import run_esnode, running_agent
 
 pytestmark = pytest.mark.process
 

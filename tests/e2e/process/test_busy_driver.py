@@ -6,8 +6,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import needs_root, wait_until
-from tests.support.harness.nvml_racks import SteadyRack
+from tests.support.harness.agent.agents import needs_root, wait_until
+from tests.support.harness.power.nvml_racks import SteadyRack
 
 NODE = "gpu-01"
 

@@ -13,21 +13,21 @@ import psutil
 import pytest
 import trio
 
-from esnode.cli.power._self_test_load import SteeredLoad
+from esnode.base.state_file import StateFile
+from esnode.cli.power.self_test_load import SteeredLoad
 from esnode.client import TIMEOUT_SECONDS
-from esnode.control.calibration import _torch_load
 from esnode.drivers.simulated.machine import LimitSet
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.store import Store
-from esnode.runtime.state_file import StateFile
-from tests.support.harness.agents import (
+from esnode.power.calibration import torch_load as _torch_load
+from tests.support.harness.agent.agents import (
     clean_environment,
     esnode_command,
     run_esnode,
     running_agent,
     wait_until,
 )
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 ONE = NAMES[0]

@@ -13,9 +13,9 @@ from cluster.identity.credentials import load_operator, save_issuer
 from cluster.identity.enrolment import InviteOptions, issue_invite
 from cluster.identity.templates import INVITE_LIFETIME_DAYS
 from cluster.identity.tokens import format_token
-from esnode.runtime.clock import unix_seconds
-from tests.support.harness.agents import wait_until
-from tests.support.harness.migration_racks import MovingRack
+from esnode.base.clock import unix_seconds
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 LIFETIME_SECONDS = INVITE_LIFETIME_DAYS * 86_400

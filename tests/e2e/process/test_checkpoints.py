@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.checkpoint_trees import MIB, bytes_of, content_of, make_tree
-from tests.support.harness.agents import needs_root, private_mounts, wait_until
+from tests.support.harness.agent.agents import needs_root, private_mounts, wait_until
 
 pytestmark = pytest.mark.process
 

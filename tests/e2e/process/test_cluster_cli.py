@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.operated_racks import Rack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.agent.operated_racks import Rack
 
 pytestmark = pytest.mark.process
 

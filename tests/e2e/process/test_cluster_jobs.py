@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.harness.agents import AgentProcess, wait_until
-from tests.support.harness.operated_racks import Rack
+from tests.support.harness.agent.agents import AgentProcess, wait_until
+from tests.support.harness.agent.operated_racks import Rack
 
 pytestmark = pytest.mark.process
 

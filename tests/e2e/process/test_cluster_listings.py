@@ -10,10 +10,10 @@ import pytest
 from pynvml import NVML_ERROR_DRIVER_NOT_LOADED
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import run_esnode, running_agent, started_agent, wait_until
-from tests.support.harness.job_agents import end_all, jobs, submit, wait_for
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.nvml_agents import agent_over
+from tests.support.harness.agent.agents import run_esnode, running_agent, started_agent, wait_until
+from tests.support.harness.hardware.nvml_agents import agent_over
+from tests.support.harness.jobs.job_agents import end_all, jobs, submit, wait_for
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"

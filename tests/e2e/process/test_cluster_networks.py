@@ -15,9 +15,9 @@ import pytest
 
 from cluster.base.ids import OperatorId
 from cluster.identity.operator_records import OperatorAdded, OperatorRecord, log_root, sign_record
-from tests.support.harness.agents import REPOSITORY, private_mounts, wait_until
-from tests.support.harness.hosts import Cluster, unix_seconds
-from tests.support.harness.netns import (
+from tests.support.harness.agent.agents import REPOSITORY, private_mounts, wait_until
+from tests.support.harness.cluster.hosts import Cluster, unix_seconds
+from tests.support.harness.cluster.netns import (
     HERE,
     PORT,
     Fleet,

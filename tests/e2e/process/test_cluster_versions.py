@@ -11,8 +11,13 @@ from typing import Any
 import pytest
 
 from cluster.gossip.messages import Address
-from tests.support.harness.agents import AgentProcess, clean_environment, running_agent, wait_until
-from tests.support.harness.hosts import Cluster
+from tests.support.harness.agent.agents import (
+    AgentProcess,
+    clean_environment,
+    running_agent,
+    wait_until,
+)
+from tests.support.harness.cluster.hosts import Cluster
 from tests.support.programs.later_version import write_later_version
 
 pytestmark = pytest.mark.process

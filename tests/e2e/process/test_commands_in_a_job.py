@@ -7,7 +7,7 @@ import pytest
 
 from esnode.config.load import agent_folder
 from tests.support.builders.config_files import load_all
-from tests.support.harness.agents import run_esnode, running_agent
+from tests.support.harness.agent.agents import run_esnode, running_agent
 
 
 @pytest.mark.process

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 ONE, TWO = NAMES[:2]

@@ -8,15 +8,15 @@ import sys
 import psutil
 import pytest
 
+from esnode.base.clock import unix_seconds
+from esnode.base.times import utc_text
 from esnode.cli.demo.cluster import running_demo
 from esnode.cli.demo.power import DemoRacks
 from esnode.client import AgentForbids, request_document
-from esnode.console.screens import SCREENS
-from esnode.runtime.clock import unix_seconds
-from esnode.runtime.times import utc_text
-from esnode.workloads._process.processes import start_ticks
-from tests.support.harness.agents import esnode_command, run_esnode, running_agent, wait_until
-from tests.support.harness.consoles import in_terminal
+from esnode.jobs.process.processes import start_ticks
+from esnode.views.console.screens import SCREENS
+from tests.support.harness.agent.agents import esnode_command, run_esnode, running_agent, wait_until
+from tests.support.harness.views.consoles import in_terminal
 
 pytestmark = [
     pytest.mark.process,

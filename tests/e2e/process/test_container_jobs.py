@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from esnode.workloads._process.adapters import StartRefused
-from esnode.workloads._process.local import LocalProcesses
-from tests.support.harness.agents import wait_until
-from tests.support.harness.container_engine import IMAGE, container_engine
-from tests.support.harness.job_processes import GIVEN, NOBODY, bench
-from tests.support.harness.migration_racks import MovingRack
+from esnode.jobs.process.adapters import StartRefused
+from esnode.jobs.process.local import LocalProcesses
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_processes import GIVEN, NOBODY, bench
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.third_party.container_engine import IMAGE, container_engine
 
 pytestmark = pytest.mark.process
 ONE, TWO = "gpu-01", "gpu-02"

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from esnode.workloads._model.outcome import attempt_end_record
-from esnode.workloads._process.runner import _end_of
-from tests.support.harness.container_engine import IMAGE, container_engine
-from tests.support.harness.job_processes import MACHINE_GROUPS, bench
+from esnode.jobs.model.outcome import attempt_end_record
+from esnode.jobs.process.runner import _end_of
+from tests.support.harness.jobs.job_processes import MACHINE_GROUPS, bench
+from tests.support.harness.third_party.container_engine import IMAGE, container_engine
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 PARENT = f"esnode-test-{os.getpid()}"

@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import running_agent, wait_until
-from tests.support.harness.policy_agents import (
+from tests.support.harness.agent.agents import running_agent, wait_until
+from tests.support.harness.control.policy_agents import (
     FLAGS,
     apply,
     esnode,
@@ -22,9 +22,9 @@ pytestmark = pytest.mark.process
 ADVISORY = {
     "timeline": "esnode.federation.events:ClusterEvents.newer",
     "thermal": "esnode.control.cooling.limits:ThermalLimits.write",
-    "aiops": "esnode.aiops.service:AiopsService._announce",
+    "aiops": "esnode.insights.aiops.service:AiopsService._announce",
     "meters": "esnode.power.rack.meter_service:MeterService._update",
-    "history": "esnode.history.recorder:Recorder.record",
+    "history": "esnode.insights.history.recorder:Recorder.record",
     "sharing": "esnode.control.priority_throttling:PriorityThrottler.reconcile",
 }
 
@@ -59,8 +59,8 @@ def test_advisory_failures_are_reported_and_limits_are_still_written(tmp_path):
 @pytest.mark.slow
 def test_restarted_policy_controller_keeps_and_then_restores_its_limits(tmp_path):
     methods = (
-        "esnode.policy.engine:PolicyEngine.run",
-        "esnode.control.calibration.service:Calibrator._restore",
+        "esnode.control.policy.engine:PolicyEngine.run",
+        "esnode.control.calibration:Calibrator._restore",
     )
     with failing_agent(tmp_path, *methods) as agent:
         apply(agent, policy(ALWAYS, "throttle_power", limit_watts=500))
@@ -81,6 +81,6 @@ def test_restarted_policy_controller_keeps_and_then_restores_its_limits(tmp_path
 
 
 def test_critical_failure_ends_the_agent(tmp_path):
-    with failing_agent(tmp_path, "esnode.power.controller:PowerController.tick") as agent:
+    with failing_agent(tmp_path, "esnode.power.node.controller:PowerController.tick") as agent:
         (tmp_path / "failing").touch()
         assert agent.process.wait(30) == 1

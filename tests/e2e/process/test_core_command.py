@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from esnode import __version__
+from esnode.base.state_dir import announced_address
 from esnode.client import fetch_status
-from esnode.runtime.state_dir import announced_address
-from tests.support.harness.agents import clean_environment, wait_until
+from tests.support.harness.agent.agents import clean_environment, wait_until
 
 pytestmark = pytest.mark.process
 CORE = [sys.executable, "-c", "from esnode.cli import core_main; core_main()"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, clean_environment, run_esnode, wait_until
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment, run_esnode, wait_until
 from tests.support.harness.programs import dies
 
 pytestmark = pytest.mark.process

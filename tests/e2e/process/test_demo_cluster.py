@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, clean_environment, wait_until
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment, wait_until
 from tests.support.harness.programs import dies
 
 pytestmark = pytest.mark.process

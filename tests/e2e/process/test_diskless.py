@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from esnode.power.rack.mounts import ephemeral_reason
-from tests.support.harness.agents import wait_until
-from tests.support.harness.nvml_racks import SteadyRack
-from tests.support.harness.power_racks import NAMES
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.nvml_racks import SteadyRack
+from tests.support.harness.power.power_racks import NAMES
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 ONE, DISKLESS = NAMES[:2]

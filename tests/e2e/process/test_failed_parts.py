@@ -4,9 +4,9 @@ import socket
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.peer_processes import free_port
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.third_party.peer_processes import free_port
 
 pytestmark = pytest.mark.process
 QUIET = tuple(f"--enable-{part}=false" for part in ("cpu", "memory", "disk", "network", "ipmi"))

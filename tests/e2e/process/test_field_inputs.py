@@ -2,7 +2,7 @@
 
 from tests.support.builders.host_trees import write_tree
 from tests.support.fakes.metrics_servers import answer_with, serve
-from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.agent.agents import running_agent, wait_until
 
 FILES = {
     "proc/mdstat": (

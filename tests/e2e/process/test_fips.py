@@ -6,7 +6,7 @@ The test imitates RHEL 9, on which the hash BLAKE2b accepts no digest size.
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent
+from tests.support.harness.agent.agents import run_esnode, running_agent
 
 pytestmark = pytest.mark.process
 

@@ -11,9 +11,9 @@ from contextlib import ExitStack
 import pytest
 
 from esnode.cli.demo.cluster import end_jobs
-from tests.support.harness.agents import eventually
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import eventually
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.power.power_racks import PowerRack
 
 pytestmark = pytest.mark.process
 

@@ -8,8 +8,8 @@ import pytest
 
 from esnode.drivers.simulated.store import Store
 from esnode.sdk import Agent, InvalidRequest, NotAllowed, Operator
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import PowerRack
 
 pytestmark = pytest.mark.process
 ONE, TWO = "gpu-01", "gpu-02"

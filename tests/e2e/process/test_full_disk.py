@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     needs_root,
     private_mounts,
     run_esnode,

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.builders.host_trees import write_tree
 from tests.support.fakes.kubelets import answering, container, kubelet, pod, silent
-from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.agent.agents import running_agent, wait_until
 
 pytestmark = pytest.mark.process
 

@@ -6,8 +6,8 @@ A queued job waits until the GPUs are ready.
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.nvml_agents import agent_over, wait_for_ups
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.hardware.nvml_agents import agent_over, wait_for_ups
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 

@@ -8,10 +8,10 @@ import pytest
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from cluster.base.system import user_name
-from esnode.readings._routes.route import Role
-from esnode.readings._routes.table import ROUTES
+from esnode.model.routes.route import Role
+from esnode.model.routes.table import ROUTES
 from tests.compat.racks import ONE, TWO, UpgradingRack
-from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.agent.agents import running_agent, wait_until
 from tests.support.harness.programs import write_program
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("hidden_names")]

@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
-from esnode.api.history import QUERIES_MAX
-from esnode.history.store import MIB, HistoryStore
-from esnode.runtime.clock import unix_seconds
-from tests.support.harness.agents import needs_root, private_mounts, running_agent, wait_until
-from tests.support.harness.peer_processes import find_program
-from tests.support.harness.policy_agents import esnode
-from tests.support.harness.prometheus_server import prometheus_in
+from esnode.agent.api.history import QUERIES_MAX
+from esnode.base.clock import unix_seconds
+from esnode.insights.history.store import MIB, HistoryStore
+from tests.support.harness.agent.agents import needs_root, private_mounts, running_agent, wait_until
+from tests.support.harness.control.policy_agents import esnode
+from tests.support.harness.third_party.peer_processes import find_program
+from tests.support.harness.third_party.prometheus_server import prometheus_in
 
 pytestmark = pytest.mark.process
 

@@ -8,9 +8,9 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.support.harness.agents import needs_root, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.agent.agents import needs_root, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, needs_root]
 

@@ -5,11 +5,11 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import eventually, run_esnode, running_agent, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.ignored_conditions import QUIET_HOST, follow_advice
-from tests.support.harness.policy_agents import esnode
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import eventually, run_esnode, running_agent, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.agent.ignored_conditions import QUIET_HOST, follow_advice
+from tests.support.harness.control.policy_agents import esnode
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 

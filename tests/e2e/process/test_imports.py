@@ -7,21 +7,21 @@ import re
 
 import pytest
 
-from tests.support.harness.agents import ask, run_esnode, running_agent, wait_until
+from tests.support.harness.agent.agents import ask, run_esnode, running_agent, wait_until
 
 VERBOSE = {"PYTHONPROFILEIMPORTTIME": "1"}
 UNUSED_FEATURES = {
     "cluster.gossip.swim",
     "cluster.membership.roster",
-    "cluster.rack.ledger.ledger",
+    "cluster.power.ledger.ledger",
     "cluster.transport.stream",
     "cryptography",
-    "esnode.metrics.aliases",
-    "esnode.migration.checkpoints.client",
-    "esnode.power.capacity.model",
-    "esnode.power.governor",
+    "esnode.telemetry.metrics.aliases",
+    "esnode.jobs.migration.checkpoints.client",
+    "esnode.power.forecast.model",
+    "esnode.power.node.governor",
     "esnode.power.site.changes",
-    "esnode.workloads._process.runner",
+    "esnode.jobs.process.runner",
 }
 
 
@@ -45,7 +45,7 @@ def test_monitoring_agent_loads_no_protocol_and_no_job_runner(agent):
     assert ask(agent.port, "/status").status == 200
     modules = imported(agent.log_path.read_text())
 
-    assert "esnode.daemon.node" in modules
+    assert "esnode.agent.node" in modules
     assert modules & UNUSED_FEATURES == set()
 
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from esnode._instrument import STATE_FOLDER, install, read_status
-from tests.support.harness.agents import clean_environment, run_esnode
-from tests.support.harness.hooked_jobs import Attempt, process_tree
-from tests.support.harness.training_programs import (
+from esnode.jobs.hook import STATE_FOLDER, install, read_status
+from tests.support.harness.agent.agents import clean_environment, run_esnode
+from tests.support.harness.training.hooked_jobs import Attempt, process_tree
+from tests.support.harness.training.training_programs import (
     LIGHTNING,
     LOOP_COUNTER,
     LOOP_HOOK,

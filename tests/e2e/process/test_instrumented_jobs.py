@@ -8,12 +8,12 @@ from contextlib import ExitStack
 import psutil
 import pytest
 
-from esnode._instrument import read_status
+from esnode.jobs.hook import read_status
 from tests.support.builders.stateful_scripts import StatefulScript
-from tests.support.harness.agents import wait_until
-from tests.support.harness.differential import Products
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.training_programs import (
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.training.differential import Products
+from tests.support.harness.training.training_programs import (
     LIGHTNING,
     TRAINER,
     printed_steps,

@@ -8,12 +8,17 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.support.harness.agents import clean_environment, esnode_command, slowness, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.job_agents import is_alive
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.power_racks import NAMES
-from tests.support.harness.terminals import Terminal
+from tests.support.harness.agent.agents import (
+    clean_environment,
+    esnode_command,
+    slowness,
+    wait_until,
+)
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.jobs.job_agents import is_alive
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import NAMES
+from tests.support.harness.views.terminals import Terminal
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("interactive")]
 

@@ -12,10 +12,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import eventually, run_esnode, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.power_racks import NAMES
+from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import NAMES
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("as-submitted")]
 

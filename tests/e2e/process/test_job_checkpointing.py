@@ -13,9 +13,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import clean_environment, esnode_command, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.agent.agents import clean_environment, esnode_command, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_agents import order
-from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_agents import order
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"

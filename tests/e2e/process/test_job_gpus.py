@@ -9,10 +9,10 @@ import subprocess
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_agents import end_all, order, output, wait_for
-from tests.support.harness.nvml_agents import agent_over, wait_for_ups
-from tests.support.harness.training_programs import training_environment
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.hardware.nvml_agents import agent_over, wait_for_ups
+from tests.support.harness.jobs.job_agents import end_all, order, output, wait_for
+from tests.support.harness.training.training_programs import training_environment
 
 pytestmark = pytest.mark.process
 

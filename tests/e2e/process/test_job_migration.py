@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import needs_root, private_mounts, run_esnode, wait_until
-from tests.support.harness.migration_racks import FAULTY, MovingRack
-from tests.support.harness.nvml_agents import wait_for_ups
+from tests.support.harness.agent.agents import needs_root, private_mounts, run_esnode, wait_until
+from tests.support.harness.hardware.nvml_agents import wait_for_ups
+from tests.support.harness.jobs.migration_racks import FAULTY, MovingRack
 
 pytestmark = pytest.mark.process
 ONE = "gpu-01"

@@ -9,9 +9,15 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import running_agent, wait_until
-from tests.support.harness.policy_agents import apply, esnode, limits, policy_agent, wait_for_limits
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import running_agent, wait_until
+from tests.support.harness.control.policy_agents import (
+    apply,
+    esnode,
+    limits,
+    policy_agent,
+    wait_for_limits,
+)
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from esnode.workloads._process import launch
-from esnode.workloads._process.adapters import StartRefused
-from tests.support.harness.agents import needs_root, private_mounts
-from tests.support.harness.job_processes import NOBODY, bench, cpu_seconds, memory_kibibytes
+from esnode.jobs.process import launch
+from esnode.jobs.process.adapters import StartRefused
+from tests.support.harness.agent.agents import needs_root, private_mounts
+from tests.support.harness.jobs.job_processes import NOBODY, bench, cpu_seconds, memory_kibibytes
 
 pytestmark = pytest.mark.process
 

@@ -11,12 +11,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from esnode.runtime.clock import unix_seconds
-from esnode.workloads._process import checkpointing, local
-from esnode.workloads._process.adapters import JobAllocation
-from esnode.workloads.supervisor import _system_state
-from tests.support.harness.agents import needs_root, run_esnode, running_agent, wait_until
-from tests.support.harness.job_agents import (
+from esnode.base.clock import unix_seconds
+from esnode.jobs.process import checkpointing, local
+from esnode.jobs.process.adapters import JobAllocation
+from esnode.jobs.supervisor import system_state as _system_state
+from tests.support.harness.agent.agents import needs_root, run_esnode, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import (
     end_all,
     folder_of,
     is_alive,
@@ -28,8 +28,12 @@ from tests.support.harness.job_agents import (
     supervisor_pid,
     wait_for,
 )
-from tests.support.harness.job_processes import bench
-from tests.support.harness.training_programs import TRAINER, printed_steps, training_environment
+from tests.support.harness.jobs.job_processes import bench
+from tests.support.harness.training.training_programs import (
+    TRAINER,
+    printed_steps,
+    training_environment,
+)
 
 pytestmark = pytest.mark.process
 

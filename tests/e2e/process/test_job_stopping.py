@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.job_agents import (
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import (
     end_all,
     is_alive,
     jobs,
@@ -19,7 +19,7 @@ from tests.support.harness.job_agents import (
     submit,
     wait_for,
 )
-from tests.support.harness.peer_processes import free_port
+from tests.support.harness.third_party.peer_processes import free_port
 
 pytestmark = pytest.mark.process
 

@@ -14,11 +14,11 @@ from itertools import pairwise
 import psutil
 import pytest
 
-from esnode.workloads._process.adapters import AdapterFailed
-from esnode.workloads._process.local import SUPERVISOR
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_processes import GIVEN, bench, is_alive
-from tests.support.harness.tagged_processes import find_tagged
+from esnode.jobs.process.adapters import AdapterFailed
+from esnode.jobs.process.local import SUPERVISOR
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_processes import GIVEN, bench, is_alive
+from tests.support.harness.jobs.tagged_processes import find_tagged
 
 pytestmark = pytest.mark.process
 

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from esnode.workloads._model.caller import CallerProcess
-from esnode.workloads._model.job import Owner
-from esnode.workloads._model.submitted_files import file_variables
-from esnode.workloads._process.user_access import read_as
-from esnode.workloads.supervisor._submitted_files import checksum
-from tests.support.harness.agents import needs_root, wait_until
-from tests.support.harness.job_processes import NOBODY, bench, is_alive
+from esnode.jobs.model.caller import CallerProcess
+from esnode.jobs.model.job import Owner
+from esnode.jobs.model.submitted_files import file_variables
+from esnode.jobs.process.user_access import read_as
+from esnode.jobs.supervisor.submitted_files import checksum
+from tests.support.harness.agent.agents import needs_root, wait_until
+from tests.support.harness.jobs.job_processes import NOBODY, bench, is_alive
 
 pytestmark = pytest.mark.process
 

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.support.harness.job_processes import bench
+from tests.support.harness.jobs.job_processes import bench
 
 pytestmark = pytest.mark.process
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, needs_root, wait_until
+from tests.support.harness.agent.agents import REPOSITORY, needs_root, wait_until
 
 SCRIPT = REPOSITORY.parent / "shared" / "bench" / "systemd_local.sh"
 FOLDER = "/run/jobs"

@@ -6,8 +6,8 @@ import signal
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.job_agents import (
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import (
     ENDED,
     end_all,
     folder_of,
@@ -212,7 +212,7 @@ def test_missing_command_fails_the_job_with_a_reason(place):
 
 
 def test_job_commands_are_not_accepted_over_tcp(place):
-    from tests.support.harness.agents import ask
+    from tests.support.harness.agent.agents import ask
 
     with running_agent(place, HARDWARE) as agent:
         assert ask(agent.port, "/v1/jobs", method="POST").status in (404, 405)

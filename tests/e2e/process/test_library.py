@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from esnode.runtime.clock import unix_seconds
-from esnode.runtime.times import utc_text
+from esnode.base.clock import unix_seconds
+from esnode.base.times import utc_text
 from esnode.sdk import Agent, Operator, Rejected, TimedOut
-from tests.support.harness.agents import REPOSITORY, clean_environment, wait_until
-from tests.support.harness.power_racks import PowerRack
-from tests.support.harness.sshd import needs_sshd, running_sshd
-from tests.support.harness.temporary_limits import is_within
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment, wait_until
+from tests.support.harness.power.power_racks import PowerRack
+from tests.support.harness.power.temporary_limits import is_within
+from tests.support.harness.third_party.sshd import needs_sshd, running_sshd
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("library")]
 ONE, TWO, FAR = "gpu-01", "gpu-02", "far-01"

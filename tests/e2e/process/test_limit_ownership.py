@@ -14,8 +14,8 @@ import pytest
 from esnode.drivers.simulated.machine import LimitSet
 from esnode.drivers.simulated.store import Store
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import clean_environment, esnode_command, wait_until
-from tests.support.harness.policy_agents import (
+from tests.support.harness.agent.agents import clean_environment, esnode_command, wait_until
+from tests.support.harness.control.policy_agents import (
     apply,
     esnode,
     limits,

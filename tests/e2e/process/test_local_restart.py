@@ -6,9 +6,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.nvml_agents import wait_for_ups
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.hardware.nvml_agents import wait_for_ups
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
 NODE = "gpu-01"

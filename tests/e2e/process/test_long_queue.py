@@ -3,9 +3,9 @@
 import httpx
 import pytest
 
-from esnode.workloads.manager import LONG_QUEUE_COUNT
-from tests.support.harness.agents import running_agent
-from tests.support.harness.job_agents import submit, wait_for
+from esnode.jobs.manager import LONG_QUEUE_COUNT
+from tests.support.harness.agent.agents import running_agent
+from tests.support.harness.jobs.job_agents import submit, wait_for
 
 pytestmark = pytest.mark.process
 

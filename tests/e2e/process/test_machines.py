@@ -11,12 +11,12 @@ import pytest
 
 from esnode.drivers.simulated.parts import PARTS, parse_spec
 from tests.support.builders.power_logs import busy_estimate
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     REPOSITORY,
     esnode_command,
     wait_until,
 )
-from tests.support.harness.machine_agents import Machine, agent_on
+from tests.support.harness.agent.machine_agents import Machine, agent_on
 
 pytestmark = pytest.mark.process
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from esnode.client import request_document, socket_endpoint
-from tests.support.harness.agents import AgentProcess, running_agent, wait_until
-from tests.support.harness.job_agents import end_all, jobs
+from tests.support.harness.agent.agents import AgentProcess, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import end_all, jobs
 
 pytestmark = pytest.mark.process
 

@@ -10,28 +10,38 @@ from pathlib import Path
 
 import pytest
 
-from esnode._instrument import hook_environment, install
-from esnode._instrument.step_reports import StepReceiver
-from tests.support.harness.agents import REPOSITORY, clean_environment, running_agent, wait_until
-from tests.support.harness.job_agents import end_all
-from tests.support.harness.manual import bash_blocks
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.paced_training import (
+from esnode.jobs.hook import hook_environment, install
+from esnode.jobs.hook.step_reports import StepReceiver
+from tests.support.harness.agent.agents import (
+    REPOSITORY,
+    clean_environment,
+    running_agent,
+    wait_until,
+)
+from tests.support.harness.control.policy_agents import (
+    esnode,
+    limits,
+    policy_agent,
+    wait_for_status,
+)
+from tests.support.harness.control.scheduler_agents import FLAGS
+from tests.support.harness.jobs.job_agents import end_all
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.third_party.slurm import slurm_cluster
+from tests.support.harness.training.paced_training import (
     PACED_LOOP,
     REPORTED_STEPS,
     SWEEP_HEADER,
     published_speeds,
 )
-from tests.support.harness.policy_agents import esnode, limits, policy_agent, wait_for_status
-from tests.support.harness.scheduler_agents import FLAGS
-from tests.support.harness.slurm import slurm_cluster
-from tests.support.harness.training_programs import (
+from tests.support.harness.training.training_programs import (
     LIGHTNING,
     PROGRAMS,
     TRAINER,
     printed_steps,
     training_environment,
 )
+from tests.support.harness.views.manual import bash_blocks
 
 pytestmark = pytest.mark.process
 slow = pytest.mark.slow

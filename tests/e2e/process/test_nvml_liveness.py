@@ -8,7 +8,7 @@ import ctypes.util
 
 import pytest
 
-from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.agent.agents import running_agent, wait_until
 
 pytestmark = [
     pytest.mark.process,

@@ -9,9 +9,9 @@ import tomllib
 import pytest
 
 from esnode.config.meters import parse_meters
-from tests.support.harness.agents import REPOSITORY, wait_until
-from tests.support.harness.machine_agents import Machine, agent_on
-from tests.support.harness.manual import bash_blocks, run_script
+from tests.support.harness.agent.agents import REPOSITORY, wait_until
+from tests.support.harness.agent.machine_agents import Machine, agent_on
+from tests.support.harness.views.manual import bash_blocks, run_script
 
 pytestmark = pytest.mark.process
 

@@ -11,10 +11,10 @@ from statistics import fmean
 import pytest
 
 from esnode.drivers.simulated import SimulatedGpus
-from tests.support.harness.agents import eventually, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.job_agents import end_all
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import eventually, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.jobs.job_agents import end_all
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, _ = NAMES

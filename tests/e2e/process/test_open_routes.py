@@ -5,11 +5,11 @@ import re
 import httpx
 import pytest
 
-from esnode.api import endpoints
+from esnode.agent.api import endpoints
+from esnode.agent.node import Node
 from esnode.config import Config, LoadedConfig
-from esnode.daemon.node import Node
 from tests.architecture.source_files import ROOT
-from tests.support.harness.agents import running_agent
+from tests.support.harness.agent.agents import running_agent
 
 pytestmark = pytest.mark.process
 

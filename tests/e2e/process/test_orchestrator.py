@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import needs_root, running_agent, wait_until
-from tests.support.harness.job_agents import end_all, jobs, submit
+from tests.support.harness.agent.agents import needs_root, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import end_all, jobs, submit
 
 pytestmark = pytest.mark.process
 

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, wait_until
-from tests.support.harness.systemd_hosts import systemd_host
+from tests.support.harness.agent.agents import REPOSITORY, wait_until
+from tests.support.harness.machines.systemd_hosts import systemd_host
 
 pytestmark = pytest.mark.process
 

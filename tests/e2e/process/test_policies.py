@@ -14,10 +14,8 @@ import pytest
 
 from tests.support.builders.profiles import ALWAYS, BUSY, policy
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_agents import end_all, submit, wait_for
-from tests.support.harness.nvml_agents import agent_over
-from tests.support.harness.policy_agents import (
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.control.policy_agents import (
     FLAGS,
     apply,
     esnode,
@@ -28,6 +26,8 @@ from tests.support.harness.policy_agents import (
     wait_for_status,
     write_profile,
 )
+from tests.support.harness.hardware.nvml_agents import agent_over
+from tests.support.harness.jobs.job_agents import end_all, submit, wait_for
 from tests.support.programs import progress_job
 
 pytestmark = pytest.mark.process

@@ -11,9 +11,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.builders.profiles import ALWAYS, BUSY, policy
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.job_agents import end_all, state, submit, wait_for
-from tests.support.harness.policy_agents import (
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.control.policy_agents import (
     FLAGS,
     apply,
     esnode,
@@ -22,7 +21,8 @@ from tests.support.harness.policy_agents import (
     wait_for_status,
     write_profile,
 )
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.jobs.job_agents import end_all, state, submit, wait_for
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = NAMES

@@ -21,7 +21,7 @@ import pytest
 import trustme
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     needs_root,
     private_mounts,
     run_esnode,
@@ -29,7 +29,7 @@ from tests.support.harness.agents import (
     started_agent,
     wait_until,
 )
-from tests.support.harness.power_racks import PowerRack, boottime_seconds
+from tests.support.harness.power.power_racks import PowerRack, boottime_seconds
 
 pytestmark = pytest.mark.process
 

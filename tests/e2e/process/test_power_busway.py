@@ -17,12 +17,12 @@ from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.machine import FaultInjected
 from esnode.drivers.simulated.machine import Load as GpuLoad
 from esnode.drivers.simulated.store import Store
-from simulations._phasors.wiring import DELTA, Bank, Busway, Cord, Feed, Load, Site, rotated
+from simulations.phasors.wiring import DELTA, Bank, Busway, Cord, Feed, Load, Site, rotated
 from tests.support.builders.demand_traces import demand_file
 from tests.support.builders.meters import config_text
 from tests.support.fakes.banked_pdus import metered_site
-from tests.support.harness.agents import eventually, wait_until
-from tests.support.harness.power_racks import PowerRack, boottime_seconds
+from tests.support.harness.agent.agents import eventually, wait_until
+from tests.support.harness.power.power_racks import PowerRack, boottime_seconds
 
 pytestmark = [pytest.mark.process, pytest.mark.peers, pytest.mark.slow]
 

@@ -10,9 +10,9 @@ import pytest
 
 from esnode.drivers.simulated import SimulatedGpus
 from esnode.sdk import Agent, InvalidRequest
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_agents import end_all, submit
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_agents import end_all, submit
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = NAMES

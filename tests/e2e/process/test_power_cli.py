@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 

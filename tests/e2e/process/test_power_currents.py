@@ -5,12 +5,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from simulations._phasors.catalog import PDUS
-from simulations._phasors.wiring import Busway, Cord, Load, Site
+from simulations.phasors.catalog import PDUS
+from simulations.phasors.wiring import Busway, Cord, Load, Site
 from tests.support.builders.meters import config_text
 from tests.support.fakes.banked_pdus import metered_site
-from tests.support.harness.agents import eventually
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import eventually
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 

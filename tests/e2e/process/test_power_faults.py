@@ -13,7 +13,7 @@ import pytest
 
 from tests.soak import disks
 from tests.soak.faults import TORN_RECORD
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     AgentProcess,
     eventually,
     needs_root,
@@ -21,8 +21,8 @@ from tests.support.harness.agents import (
     run_esnode,
     wait_until,
 )
-from tests.support.harness.job_agents import end_all
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.jobs.job_agents import end_all
+from tests.support.harness.power.power_racks import PowerRack
 
 pytestmark = pytest.mark.process
 

@@ -13,9 +13,9 @@ from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
 from esnode.telemetry.collectors.chassis import ChassisCollector
 from tests.support.builders.meters import config_text, table
 from tests.support.fakes.redfish import linked_pdus, redfish_service
-from tests.support.harness.agents import wait_until
-from tests.support.harness.meter_servers import SECRET, SENTRY_CORD, Snmpd
-from tests.support.harness.power_racks import NAMES, PowerRack, boottime_seconds
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack, boottime_seconds
+from tests.support.harness.third_party.meter_servers import SECRET, SENTRY_CORD, Snmpd
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 

@@ -11,13 +11,13 @@ from contextlib import ExitStack
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from esnode.console.navigation import Navigation
-from esnode.console.store import Store
-from esnode.display.cluster_text import long_watts
-from tests.support.harness.agents import eventually, wait_until
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.power_racks import PowerRack
-from tests.support.harness.web_pages import figures, visible_text
+from esnode.views.console.navigation import Navigation
+from esnode.views.console.store import Store
+from esnode.views.text.cluster_text import long_watts
+from tests.support.harness.agent.agents import eventually, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.power.power_racks import PowerRack
+from tests.support.harness.views.web_pages import figures, visible_text
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 

@@ -15,15 +15,15 @@ from contextlib import ExitStack
 
 import pytest
 
-from cluster.rack.emergency import HOLD_SECONDS_MAX
+from cluster.power.emergency import HOLD_SECONDS_MAX
 from esnode.drivers.simulated.driver import SimulatedGpus
 from esnode.drivers.simulated.store import Store
 from esnode.telemetry.collectors.chassis import ChassisCollector
 from tests.support.builders.meters import config_text, table
 from tests.support.fakes.redfish import bmc, reading, redfish_service
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.meter_servers import SECRET, SENTRY_CORD, Snmpd
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack
+from tests.support.harness.third_party.meter_servers import SECRET, SENTRY_CORD, Snmpd
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 UNDECLARED_WATTS = 700

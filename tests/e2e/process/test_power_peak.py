@@ -14,9 +14,9 @@ from esnode.drivers.simulated.machine import LoadSet
 from esnode.drivers.simulated.store import Store
 from simulations.replay import demand_score
 from tests.support.builders.demand_traces import demand_file
-from tests.support.harness.agents import run_esnode, samples, wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack, boottime_seconds
-from tests.support.harness.trace_racks import TraceRack
+from tests.support.harness.agent.agents import run_esnode, samples, wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack, boottime_seconds
+from tests.support.harness.power.trace_racks import TraceRack
 
 pytestmark = pytest.mark.process
 

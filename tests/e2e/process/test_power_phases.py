@@ -22,10 +22,10 @@ from esnode.drivers.simulated.demand_traces import (
 from esnode.drivers.simulated.store import Store
 from esnode.drivers.simulated.truth import PhysicalTruth
 from tests.support.builders.demand_traces import demand_file
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import boottime_seconds
-from tests.support.harness.simulated_pdu import remove_node_meters, simulated_pdu
-from tests.support.harness.trace_racks import TraceRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import boottime_seconds
+from tests.support.harness.power.simulated_pdu import remove_node_meters, simulated_pdu
+from tests.support.harness.power.trace_racks import TraceRack
 
 SOURCES = {
     "n1": ("training-and-idle", "n1"),

@@ -11,8 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, run_esnode, samples, wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack, all_of, boottime_seconds, kinds
+from tests.support.harness.agent.agents import REPOSITORY, run_esnode, samples, wait_until
+from tests.support.harness.power.power_racks import (
+    NAMES,
+    PowerRack,
+    all_of,
+    boottime_seconds,
+    kinds,
+)
 
 pytestmark = pytest.mark.process
 

@@ -10,9 +10,9 @@ import pytest
 
 from esnode.drivers.simulated.parts import H100, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.power_racks import MARGIN_RATIO, NAMES
-from tests.support.harness.simulated_pdu import PduRack, remove_node_meters
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.power.power_racks import MARGIN_RATIO, NAMES
+from tests.support.harness.power.simulated_pdu import PduRack, remove_node_meters
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 

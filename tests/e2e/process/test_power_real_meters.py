@@ -12,8 +12,8 @@ import pytest
 
 from esnode.drivers.simulated.demand_traces import DemandTrace, TraceColumn, write_demand_trace
 from simulations.replay import demand_score
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.nvml_racks import NvmlRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.power.nvml_racks import NvmlRack
 
 pytestmark = pytest.mark.process
 

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import clean_environment, esnode_command, wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import clean_environment, esnode_command, wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import NAMES, PowerRack, boottime_seconds, kinds
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import NAMES, PowerRack, boottime_seconds, kinds
 
 pytestmark = pytest.mark.process
 

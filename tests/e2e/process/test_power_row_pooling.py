@@ -13,8 +13,8 @@ from simulations.power.site_operator import Domain, rack_domain
 from simulations.replay import demand_score, site
 from simulations.replay.site_file import SiteLayout
 from tests.benchmarks.pausing_jobs import serve_recorded_metrics
-from tests.support.harness.agents import wait_until
-from tests.support.harness.nvml_racks import NvmlRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.nvml_racks import NvmlRack
 
 RACKS = {"r01": ["n1", "n2"], "r02": ["n3", "n4"], "r03": ["n5", "n6"]}
 SERVERS, TRAINING = RACKS["r01"], RACKS["r02"]

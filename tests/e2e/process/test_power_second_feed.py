@@ -9,9 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import NAMES
-from tests.support.harness.second_feed import CONTINUOUS_RATIO, METER_SECONDS, FedRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import NAMES
+from tests.support.harness.power.second_feed import CONTINUOUS_RATIO, METER_SECONDS, FedRack
 
 pytestmark = [pytest.mark.process, pytest.mark.peers, pytest.mark.slow]
 

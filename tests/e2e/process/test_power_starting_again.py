@@ -9,9 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.html_pages import read_page
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.power.power_racks import PowerRack
+from tests.support.harness.views.html_pages import read_page
 
 pytestmark = pytest.mark.process
 NAMES = ("gpu-01", "gpu-02")

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from esnode.cli.demo.budget_checker import BudgetChecker
-from tests.support.harness.agents import REPOSITORY, run_esnode, wait_until
-from tests.support.harness.job_agents import end_all
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.power_racks import boottime_seconds
+from tests.support.harness.agent.agents import REPOSITORY, run_esnode, wait_until
+from tests.support.harness.jobs.job_agents import end_all
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import boottime_seconds
 
 PYTHON = os.environ.get("TORCH_PYTHON") or sys.executable
 pytestmark = [

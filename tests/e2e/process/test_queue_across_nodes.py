@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import eventually, forked_commands
-from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.agent.agents import eventually, forked_commands
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 HERE, THERE, THIRD = "gpu-01", "gpu-02", "gpu-03"

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.harness.manual import bash_blocks, run_script
+from tests.support.harness.views.manual import bash_blocks, run_script
 
 pytestmark = pytest.mark.process
 

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
 OBEDIENT, OFFENDER = "gpu-01", "gpu-03"

@@ -7,9 +7,9 @@ import shutil
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_processes import bench
-from tests.support.harness.training_programs import (
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_processes import bench
+from tests.support.harness.training.training_programs import (
     LOOP_SIGTERM,
     LOOP_SIGUSR1,
     TRAINER_JIT,

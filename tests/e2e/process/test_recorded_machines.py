@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.drm_trees import write_amd
-from tests.support.harness.agents import eventually, run_esnode, running_agent
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.nvml_agents import wait_for_ups
+from tests.support.harness.agent.agents import eventually, run_esnode, running_agent
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.hardware.nvml_agents import wait_for_ups
 from tests.support.machines.captures import OWN, RECORDED, load, name_of
 from tests.support.machines.expectations import check_values, is_healthy, is_working
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     AgentProcess,
     clean_environment,
     esnode_command,
@@ -22,8 +22,8 @@ from tests.support.harness.agents import (
     run_esnode,
     wait_until,
 )
-from tests.support.harness.nvml_agents import agent_over, gpus, source, wait_for_ups
-from tests.support.harness.suggested_commands import printed_command
+from tests.support.harness.hardware.nvml_agents import agent_over, gpus, source, wait_for_ups
+from tests.support.harness.views.suggested_commands import printed_command
 
 pytestmark = [pytest.mark.process, needs_root]
 

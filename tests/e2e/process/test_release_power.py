@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import PowerRack
 
 pytestmark = pytest.mark.process
 

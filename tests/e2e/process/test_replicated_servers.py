@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.netns import missing
-from tests.support.harness.serving_pairs import ServingPair
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.cluster.netns import missing
+from tests.support.harness.jobs.serving_pairs import ServingPair
 from tests.support.harness.slow_cases import slow_cases
 
 pytestmark = [pytest.mark.process, pytest.mark.skipif(bool(missing()), reason=missing() or "-")]

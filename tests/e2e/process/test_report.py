@@ -7,9 +7,9 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.power_racks import NAMES
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import NAMES
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = NAMES

@@ -10,16 +10,16 @@ from contextlib import contextmanager
 
 import pytest
 
-from esnode.workloads._process import cgroups
+from esnode.jobs.process import cgroups
 from tests.soak import disks
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     needs_root,
     private_mounts,
     run_esnode,
     running_agent,
     wait_until,
 )
-from tests.support.harness.job_agents import end_all, jobs, order, submit, wait_for
+from tests.support.harness.jobs.job_agents import end_all, jobs, order, submit, wait_for
 
 pytestmark = [pytest.mark.process, needs_root]
 

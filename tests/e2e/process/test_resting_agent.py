@@ -3,7 +3,7 @@
 import pytest
 
 from esnode.cli.demo.cluster import end_jobs
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
 
 pytestmark = pytest.mark.process
 

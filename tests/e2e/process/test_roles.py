@@ -11,9 +11,9 @@ import sys
 
 import pytest
 
-from esnode.readings._routes.table import ROUTES
-from tests.support.harness.agents import REPOSITORY, needs_root, wait_until
-from tests.support.harness.shared_machine import shared_machine
+from esnode.model.routes.table import ROUTES
+from tests.support.harness.agent.agents import REPOSITORY, needs_root, wait_until
+from tests.support.harness.machines.shared_machine import shared_machine
 
 pytestmark = [
     pytest.mark.process,
@@ -119,7 +119,9 @@ class Lab:
 
     def walk(self, user, *arguments):
         """Request every API route as this user, and return each route's HTTP status."""
-        program = f"PYTHONPATH={REPOSITORY} {sys.executable} -m tests.support.harness.route_walk"
+        program = (
+            f"PYTHONPATH={REPOSITORY} {sys.executable} -m tests.support.harness.agent.route_walk"
+        )
         return json.loads(self.run(user, f"{program} {shlex.join(arguments)}"))
 
     def audit(self, command="esnode"):

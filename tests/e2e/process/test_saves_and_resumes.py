@@ -8,10 +8,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.job_agents import end_all, order, output, wait_for
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.training_programs import PROGRAMS
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import end_all, order, output, wait_for
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.training.training_programs import PROGRAMS
 
 pytestmark = pytest.mark.process
 OWN_SAVES = ("--", sys.executable, str(PROGRAMS / "loop_own_saves.py"))

@@ -10,9 +10,9 @@ import pytest
 
 from tests.support.builders.server_metrics import VLLM_RECORDED
 from tests.support.fakes.metrics_servers import send, serve
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.job_agents import end_all, submit
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.jobs.job_agents import end_all, submit
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 

@@ -9,9 +9,9 @@ import shutil
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, needs_root, wait_until
-from tests.support.harness.manual import bash_blocks
-from tests.support.harness.shared_machine import shared_machine
+from tests.support.harness.agent.agents import REPOSITORY, needs_root, wait_until
+from tests.support.harness.machines.shared_machine import shared_machine
+from tests.support.harness.views.manual import bash_blocks
 
 pytestmark = [
     pytest.mark.process,

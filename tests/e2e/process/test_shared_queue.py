@@ -7,9 +7,9 @@ from datetime import datetime
 
 import pytest
 
-from esnode.runtime.clock import unix_seconds
-from tests.support.harness.agents import NotInTime, needs_root, wait_until
-from tests.support.harness.shared_machine import shared_machine
+from esnode.base.clock import unix_seconds
+from tests.support.harness.agent.agents import NotInTime, needs_root, wait_until
+from tests.support.harness.machines.shared_machine import shared_machine
 
 pytestmark = [
     pytest.mark.process,

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, esnode_command, running_agent
-from tests.support.harness.job_agents import end_all
-from tests.support.harness.job_processes import NOBODY
+from tests.support.harness.agent.agents import REPOSITORY, esnode_command, running_agent
+from tests.support.harness.jobs.job_agents import end_all
+from tests.support.harness.jobs.job_processes import NOBODY
 
 pytestmark = pytest.mark.process
 

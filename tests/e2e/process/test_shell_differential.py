@@ -16,10 +16,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.shell_commands import CHOSEN_AFTERWARDS, DEVELOPED_WITH, FILES
-from tests.support.harness.agents import REPOSITORY, esnode_command, running_agent, slowness
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.job_agents import end_all, order, output
-from tests.support.harness.peer_processes import free_port
+from tests.support.harness.agent.agents import REPOSITORY, esnode_command, running_agent, slowness
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.jobs.job_agents import end_all, order, output
+from tests.support.harness.third_party.peer_processes import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("shell-differential")]
 

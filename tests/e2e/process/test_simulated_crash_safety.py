@@ -19,7 +19,7 @@ from esnode.drivers.simulated.driver import SimulatedGpus
 from esnode.drivers.simulated.machine import LimitSet, Load, LoadSet, Repaired
 from esnode.drivers.simulated.store import Store
 from esnode.drivers.simulated.truth import PhysicalTruth
-from tests.support.harness.simulated_world import happen
+from tests.support.harness.hardware.simulated_world import happen
 
 pytestmark = pytest.mark.process
 

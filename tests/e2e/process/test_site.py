@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 
 from esnode.cli.demo.budget_checker import BudgetChecker
-from tests.support.harness.agents import wait_until
-from tests.support.harness.power_racks import MARGIN_RATIO, PowerRack, boottime_seconds
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.power_racks import MARGIN_RATIO, PowerRack, boottime_seconds
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 

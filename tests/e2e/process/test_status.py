@@ -9,9 +9,9 @@ from contextlib import ExitStack
 import psutil
 import pytest
 
-from tests.support.harness.agents import ask, started_agent, wait_until
-from tests.support.harness.migration_racks import MovingRack
-from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.harness.agent.agents import ask, started_agent, wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = NAMES

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, clean_environment
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment
 
 pytestmark = pytest.mark.process
 

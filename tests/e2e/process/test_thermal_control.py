@@ -5,8 +5,8 @@ import signal
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.job_agents import end_all, jobs, state, submit, wait_for
+from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
+from tests.support.harness.jobs.job_agents import end_all, jobs, state, submit, wait_for
 
 pytestmark = pytest.mark.process
 

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, run_esnode, running_agent, wait_until
-from tests.support.harness.manual import bash_blocks, run_script
+from tests.support.harness.agent.agents import REPOSITORY, run_esnode, running_agent, wait_until
+from tests.support.harness.views.manual import bash_blocks, run_script
 
 pytestmark = pytest.mark.process
 

@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     clean_environment,
     esnode_command,
     eventually,
@@ -23,7 +23,7 @@ from tests.support.harness.agents import (
     running_agent,
     wait_until,
 )
-from tests.support.harness.power_racks import PowerRack
+from tests.support.harness.power.power_racks import PowerRack
 
 pytestmark = pytest.mark.process
 

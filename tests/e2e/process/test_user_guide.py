@@ -11,18 +11,18 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.harness.agents import (
+from tests.support.harness.agent.agents import (
     clean_environment,
     needs_root,
     running_agent,
     slowness,
     wait_until,
 )
-from tests.support.harness.job_agents import end_all, is_alive, jobs, wait_for
-from tests.support.harness.manual import bash_blocks, run_script
-from tests.support.harness.peer_processes import free_port
-from tests.support.harness.shared_machine import shared_machine
-from tests.support.harness.terminals import Terminal
+from tests.support.harness.jobs.job_agents import end_all, is_alive, jobs, wait_for
+from tests.support.harness.machines.shared_machine import shared_machine
+from tests.support.harness.third_party.peer_processes import free_port
+from tests.support.harness.views.manual import bash_blocks, run_script
+from tests.support.harness.views.terminals import Terminal
 
 pytestmark = pytest.mark.process
 

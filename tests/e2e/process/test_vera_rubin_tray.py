@@ -7,7 +7,7 @@ twice their lowest limit, and all set the flag for unrepairable memory.
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
-from tests.support.harness.agents import eventually, run_esnode, running_agent
+from tests.support.harness.agent.agents import eventually, run_esnode, running_agent
 
 pytestmark = pytest.mark.process
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
 SLOW, FAST = "gpu-01", "gpu-03"

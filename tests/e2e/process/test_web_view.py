@@ -17,14 +17,14 @@ import trio
 
 from esnode.cli.demo.cluster import end_jobs
 from esnode.cli.demo.tour import FAILED_FAN_RATIO, PROGRAM
-from esnode.display.cluster_text import long_watts
 from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store
-from tests.support.harness.agents import eventually, run_esnode, wait_until
-from tests.support.harness.browser import ENTER, TAB, Browser, needs_chromium, running_browser
-from tests.support.harness.forked_commands import forked_commands
-from tests.support.harness.power_racks import PowerRack
-from tests.support.harness.web_pages import Pages, figures, reverse_proxy
+from esnode.views.text.cluster_text import long_watts
+from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
+from tests.support.harness.agent.forked_commands import forked_commands
+from tests.support.harness.power.power_racks import PowerRack
+from tests.support.harness.views.browser import ENTER, TAB, Browser, needs_chromium, running_browser
+from tests.support.harness.views.web_pages import Pages, figures, reverse_proxy
 
 pytestmark = pytest.mark.process
 

@@ -4,10 +4,10 @@ import sys
 
 import pytest
 
-from esnode.workloads._model.outcome import attempt_end_record
-from esnode.workloads._model.records import Result
-from esnode.workloads._process.runner import _end_of
-from tests.support.harness.job_processes import bench
+from esnode.jobs.model.outcome import attempt_end_record
+from esnode.jobs.model.records import Result
+from esnode.jobs.process.runner import _end_of
+from tests.support.harness.jobs.job_processes import bench
 
 AWAIT_EXEC = 'until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done'
 POPEN = "import subprocess; [subprocess.Popen(['sleep', '600']) for _ in range(2)]"

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import trio
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeName, RackId
+from cluster.base.members import MemberState
 from cluster.gossip.effects import Equivocated, MemberChanged
 from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import Address, OperatorBroadcast, Ping, StatementKind, Version
@@ -24,8 +24,8 @@ from cluster.node.factory import chain_of
 from cluster.node.host import ClusterHost
 from cluster.node.state_store import OPERATOR_LOG
 from cluster.transport.binding import BindError, open_both_sockets
-from tests.support.harness.hosts import Cluster, HostState, sees, unix_seconds, until
-from tests.support.harness.rogue_senders import (
+from tests.support.harness.cluster.hosts import Cluster, HostState, sees, unix_seconds, until
+from tests.support.harness.cluster.rogue_senders import (
     RogueSender,
     rejected,
     until_rejected,

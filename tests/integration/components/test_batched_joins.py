@@ -25,7 +25,7 @@ from cluster.transport.connection import StreamRefused
 from cluster.transport.stream import StreamClient
 from cluster.transport.stream_frames import Hello
 from cluster.transport.tls import client_context
-from tests.support.harness.hosts import Cluster, HostState, boottime_seconds, until
+from tests.support.harness.cluster.hosts import Cluster, HostState, boottime_seconds, until
 
 
 def slow_clock() -> float:

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_processes import bench
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_processes import bench
 
 SAVES_WHEN_RELEASED = """
 import os, pathlib, signal, time

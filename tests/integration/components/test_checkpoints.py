@@ -13,16 +13,16 @@ from cluster.transport.addresses import read_socket_address, split_address
 from cluster.transport.connection import PeerConnection, StreamTraffic
 from cluster.transport.stream_frames import Hello, Request
 from cluster.transport.tls import client_context
-from esnode.migration.checkpoints.client import DownloadFailed
-from esnode.migration.checkpoints.fetch_state import FetchSettings
-from esnode.migration.checkpoints.requests import (
+from esnode.jobs.migration.checkpoints.client import DownloadFailed
+from esnode.jobs.migration.checkpoints.fetch_state import FetchSettings
+from esnode.jobs.migration.checkpoints.requests import (
     CheckpointRequest,
     Piece,
     Pieces,
     encode_checkpoint_request,
 )
-from esnode.migration.checkpoints.server import NO_SUCH_OFFER
-from esnode.migration.checkpoints.transport import TransferRefused
+from esnode.jobs.migration.checkpoints.server import NO_SUCH_OFFER
+from esnode.jobs.migration.checkpoints.transport import TransferRefused
 from tests.support.builders.checkpoint_trees import (
     MIB,
     HookedTransport,
@@ -31,8 +31,8 @@ from tests.support.builders.checkpoint_trees import (
     make_tree,
     varied_tree,
 )
-from tests.support.harness.checkpoint_ends import Ends, FlakyRelay, StreamCarrier, both_ends
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.jobs.checkpoint_ends import Ends, FlakyRelay, StreamCarrier, both_ends
 
 PATIENT = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=20.0)
 

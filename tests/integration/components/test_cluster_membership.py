@@ -21,8 +21,8 @@ from esnode.config import Config
 from esnode.federation.renewal import is_due
 from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
-from tests.support.harness.cluster_services import agent, token_of
-from tests.support.harness.hosts import Cluster, sees, unix_seconds, until
+from tests.support.harness.cluster.cluster_services import agent, token_of
+from tests.support.harness.cluster.hosts import Cluster, sees, unix_seconds, until
 
 
 async def test_running_agent_joins_and_serves_cluster_status(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from esnode.control.audit import verify
 from esnode.control.guardrails.rules import EVERYTHING
 from esnode.control.guardrails.types import Mode
-from tests.support.harness.cooling_bench import MOVABLE, CoolingBench
+from tests.support.harness.control.cooling_bench import MOVABLE, CoolingBench
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 It reports that, and leaves the file unchanged.
 """
 
-from tests.support.harness.cooling_bench import CoolingBench
+from tests.support.harness.control.cooling_bench import CoolingBench
 
 
 async def test_newer_thermal_state_is_preserved(tmp_path, mock_clock):

@@ -7,10 +7,10 @@ import pytest
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.migration.policy import BlockedMigration, MigrationCause
-from esnode._cluster_jobs.evacuation.blocked import BlockedJob, BlockedJobs
+from cluster.migration.policy import BlockedMigration, MigrationCause
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.workloads._model.state import JobTable
+from esnode.jobs.cluster.evacuation.blocked import BlockedJob, BlockedJobs
+from esnode.jobs.model.state import JobTable
 from tests.support.builders.job_records import JOB, submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)

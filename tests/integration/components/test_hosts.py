@@ -14,7 +14,7 @@ from cluster.identity.operator_records import NodeRevoked, OpaqueCommand
 from cluster.membership.peer import Alarm
 from cluster.node.host import ClusterHost
 from cluster.transport.stream import StreamClient
-from tests.support.harness.hosts import Cluster, HostState, sees, until
+from tests.support.harness.cluster.hosts import Cluster, HostState, sees, until
 
 
 async def test_nodes_that_were_invited_see_each_other(tmp_path: Path) -> None:
@@ -313,7 +313,7 @@ async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path
 
 
 async def test_join_succeeds_when_the_records_exceed_one_response(tmp_path, monkeypatch):
-    monkeypatch.setattr("cluster.membership._pages.PAGE_BYTES", 500)
+    monkeypatch.setattr("cluster.membership.pages.PAGE_BYTES", 500)
     ask, sizes = StreamClient.ask, []
 
     async def measured_ask(*arguments):

@@ -9,10 +9,10 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from esnode.readings._job_states import Phase
-from esnode.workloads._inventory.gpu_contexts import GpuContexts
-from esnode.workloads._model.records import StopPurpose
-from tests.support.harness.cooling_bench import MOVABLE, OWNER, CoolingBench
+from esnode.jobs.inventory.gpu_contexts import GpuContexts
+from esnode.jobs.model.records import StopPurpose
+from esnode.model.job_states import Phase
+from tests.support.harness.control.cooling_bench import MOVABLE, OWNER, CoolingBench
 
 PID = 4242
 

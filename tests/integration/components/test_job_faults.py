@@ -12,22 +12,22 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from cluster.base.ids import NodeId
-from esnode.migration._transfer import outbound_manager as moving
-from esnode.migration._transfer.outbound import CheckpointProvider, OutboundMigration
-from esnode.migration._transfer.outbound_manager import OutboundManager
+from esnode.jobs import manager
+from esnode.jobs.dependencies import WorkloadDependencies
+from esnode.jobs.inventory.metering import JobMeter
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.migration import outbound_manager as moving
+from esnode.jobs.migration.outbound import CheckpointProvider, OutboundMigration
+from esnode.jobs.migration.outbound_manager import OutboundManager
+from esnode.jobs.model.journal import JobJournal
+from esnode.jobs.model.records import StopPurpose, StopRequested
+from esnode.jobs.placement.decisions import ScheduledStart, SchedulingResult
+from esnode.jobs.process.adapters import JobAllocation
+from esnode.model.job_states import Phase
 from esnode.power.gate import PowerGate
-from esnode.readings._job_states import Phase
-from esnode.workloads import manager
-from esnode.workloads._inventory.metering import JobMeter
-from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.records import StopPurpose, StopRequested
-from esnode.workloads._placement.decisions import ScheduledStart, SchedulingResult
-from esnode.workloads._process.adapters import JobAllocation
-from esnode.workloads.dependencies import WorkloadDependencies
-from esnode.workloads.manager import WorkloadManager
 from tests.support.builders.job_records import JOB, NOW, starting, submitted
 from tests.support.fakes.memory_jobs import MemoryJobs
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
 
 OTHER = NodeId(b"o" * 16)
 

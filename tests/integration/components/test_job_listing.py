@@ -8,12 +8,12 @@ import trio
 from trio.testing import MockClock
 
 from cluster.base.ids import NodeId
-from esnode._cluster_jobs.queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
-from esnode._cluster_jobs.recovery.recovery import HeldBackup
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.workloads._model.state import JobTable
-from esnode.workloads.document import JobView
+from esnode.jobs.cluster.queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
+from esnode.jobs.cluster.recovery.recovery import HeldBackup
+from esnode.jobs.document import JobView
+from esnode.jobs.model.state import JobTable
 from tests.support.builders.job_backups import backup
 from tests.support.builders.job_records import JOB, OTHER, submitted
 

@@ -12,12 +12,12 @@ import pytest
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.rack.migration.commands import Reclaim, WorkloadCommands
-from esnode._cluster_jobs.recovery import reclaim
-from esnode._cluster_jobs.recovery.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
+from cluster.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.state import JobTable
+from esnode.jobs.cluster.recovery import reclaim
+from esnode.jobs.cluster.recovery.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.state import JobTable
 from tests.support.builders.job_records import submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)

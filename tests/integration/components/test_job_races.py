@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import InvalidJobTransition
-from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.records import Starting, StopPurpose, Submitted
-from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.stopping import StopRequest, stop_record
+from esnode.jobs.dependencies import JobRefused
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import InvalidJobTransition
+from esnode.jobs.model.journal import JobJournal
+from esnode.jobs.model.records import Starting, StopPurpose, Submitted
+from esnode.jobs.stopping import StopRequest, stop_record
+from esnode.model.job_states import Phase
 
 JOB = JobId("0" * 26)
 ORDER = StopRequest(purpose=StopPurpose.CANCEL, by="alice", reason="not wanted any more")

@@ -15,23 +15,23 @@ import trio.testing
 from structlog.testing import capture_logs
 
 from cluster.base.durable import StorageError
+from esnode.base.oom import count_oom_kills
+from esnode.jobs.dependencies import JobRefused
+from esnode.jobs.inventory.metering import JobUsage
+from esnode.jobs.model import retention
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.journal import JobJournal
+from esnode.jobs.model.outcome import attempt_end_record
+from esnode.jobs.model.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
+from esnode.jobs.model.retention import run_retention
+from esnode.jobs.process import launch, local, runner
+from esnode.jobs.process.adapters import AttemptStatus, JobAllocation
+from esnode.jobs.process.local import LocalProcesses
+from esnode.jobs.process.runner import JobRunner, RunnerDependencies
+from esnode.jobs.stopping import StopRequest, stop_record
+from esnode.model.job_states import Phase
 from esnode.power.gate import PowerGate
-from esnode.readings._job_states import Phase
-from esnode.runtime._oom import count_oom_kills
-from esnode.workloads._inventory.metering import JobUsage
-from esnode.workloads._model import retention
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job
-from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.outcome import attempt_end_record
-from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
-from esnode.workloads._model.retention import run_retention
-from esnode.workloads._process import launch, local, runner
-from esnode.workloads._process.adapters import AttemptStatus, JobAllocation
-from esnode.workloads._process.local import LocalProcesses
-from esnode.workloads._process.runner import JobRunner, RunnerDependencies
-from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.stopping import StopRequest, stop_record
 from tests.support.builders.job_records import (
     JOB,
     NOW,
@@ -43,8 +43,8 @@ from tests.support.builders.job_records import (
     submitted,
 )
 from tests.support.fakes.memory_jobs import MemoryJobs
-from tests.support.harness.hosts import until
-from tests.support.harness.job_processes import bench
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.jobs.job_processes import bench
 
 GIVEN = JobAllocation(boot_id="b1")
 ELSEWHERE = ReclaimedByPeer(job=JOB, epoch=7, at_unix_seconds=NOW, to_node="ab" * 16, to_name="n2")

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from cluster.base.ids import NodeId
-from cluster.rack.migration.commands import WorkloadCommands
-from esnode._cluster_jobs.queries.tracing import trace
-from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor
+from cluster.migration.commands import WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.workloads._model.records import HandedOver, Released
-from esnode.workloads._model.state import JobTable
+from esnode.jobs.cluster.queries.tracing import trace
+from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
+from esnode.jobs.model.records import HandedOver, Released
+from esnode.jobs.model.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 
 ONE, TWO, THREE = (NodeId(bytes([number]) * 16) for number in (1, 2, 3))

@@ -8,7 +8,7 @@ import pytest
 
 SCRIPT = """
 import structlog
-from esnode.runtime.log import configure
+from esnode.base.log import configure
 configure("info", is_json=False)
 structlog.get_logger().info("fine")
 structlog.get_logger().warning("odd")

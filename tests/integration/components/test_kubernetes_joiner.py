@@ -9,13 +9,13 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from esnode.base.clock import unix_seconds
 from esnode.config import Config
 from esnode.config.values import Address
-from esnode.kubernetes.invites import expiring_invite
-from esnode.runtime.clock import unix_seconds
-from esnode.schedulers.kubernetes import joiner
-from tests.support.harness.cluster_services import agent, token_of
-from tests.support.harness.hosts import Cluster, until
+from esnode.control.schedulers.kubernetes import joiner
+from esnode.control.schedulers.kubernetes.invites import expiring_invite
+from tests.support.harness.cluster.cluster_services import agent, token_of
+from tests.support.harness.cluster.hosts import Cluster, until
 
 
 class ApiServer:

@@ -11,17 +11,17 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from cluster.rack.migration.causes import Cause
-from cluster.rack.migration.policy import MigrationCause, NodeConditions
-from esnode._cluster_jobs.evacuation.drain_plan import effect_of_move
-from esnode._cluster_jobs.evacuation.evacuation import Evacuator
-from esnode._cluster_jobs.evacuation.local_restarts import LocalRestarts
+from cluster.migration.causes import Cause
+from cluster.migration.policy import MigrationCause, NodeConditions
 from esnode.control.guardrails.types import Mode
-from esnode.migration._transfer.outbound import CheckpointProvider
-from esnode.migration._transfer.outbound_manager import OutboundManager
-from esnode.workloads._placement.decisions import JobActionPermit
-from esnode.workloads.document import summarize
-from tests.support.harness.cooling_bench import MOVABLE, CoolingBench
+from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move
+from esnode.jobs.cluster.evacuation.evacuation import Evacuator
+from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
+from esnode.jobs.document import summarize
+from esnode.jobs.migration.outbound import CheckpointProvider
+from esnode.jobs.migration.outbound_manager import OutboundManager
+from esnode.jobs.placement.decisions import JobActionPermit
+from tests.support.harness.control.cooling_bench import MOVABLE, CoolingBench
 
 TRAINING = replace(MOVABLE, is_preemptible=False)
 UNSAVED = replace(TRAINING, checkpoint="none")

@@ -7,14 +7,14 @@ Also tests setting a budget again.
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack.ledger.commands import BudgetSet
-from cluster.rack.units import WATTS_MAX, PowerDomainId
-from esnode.power import controller
-from esnode.power.dependencies import NodePowerSettings
+from cluster.power.ledger.commands import BudgetSet
+from cluster.power.units import WATTS_MAX, PowerDomainId
 from esnode.power.enforce.boot_records import has_budget_limits
+from esnode.power.node import controller
+from esnode.power.node.dependencies import NodePowerSettings
 from esnode.power.plan.arbiter import ClaimSource
-from tests.support.harness.component_racks import RACK, SETTLE_SECONDS, Rack
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.power.component_racks import RACK, SETTLE_SECONDS, Rack
 
 REMOVAL = BudgetSet(domain_id=RACK, budget_watts=WATTS_MAX)
 RESTORATION = BudgetSet(domain_id=RACK, budget_watts=500)

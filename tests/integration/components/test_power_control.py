@@ -6,18 +6,18 @@ from pathlib import Path
 import pytest
 import trio
 
-from cluster.rack.ledger.commands import (
+from cluster.power.ledger.commands import (
     BudgetSet,
 )
-from esnode.power.dependencies import NodePowerSettings
-from esnode.power.view import power_status_of
-from tests.support.harness.component_racks import (
+from esnode.power.node.dependencies import NodePowerSettings
+from esnode.power.node.view import power_status_of
+from tests.support.harness.cluster.hosts import (
+    until,
+)
+from tests.support.harness.power.component_racks import (
     FLOOR_WATTS,
     RACK,
     Rack,
-)
-from tests.support.harness.hosts import (
-    until,
 )
 
 

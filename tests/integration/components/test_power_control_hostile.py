@@ -7,10 +7,10 @@ import pytest
 
 from cluster.base.codec import encode_document
 from cluster.gossip.messages import Application
-from cluster.rack.ledger.messages import OverloadReport, encode_message
-from esnode.power.governor import POWER_CHANNEL
-from tests.support.harness.component_racks import RACK, Rack
-from tests.support.harness.hosts import until
+from cluster.power.ledger.messages import OverloadReport, encode_message
+from esnode.power.node.governor import POWER_CHANNEL
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.power.component_racks import RACK, Rack
 
 
 async def test_hostile_power_messages_do_not_crash_a_peer(

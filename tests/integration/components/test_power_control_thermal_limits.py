@@ -8,8 +8,8 @@ import trio
 
 from esnode.control.cooling.limits import ThermalLimits
 from tests.support.fakes.limit_devices import MemoryDevice
-from tests.support.harness.component_racks import Rack
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.power.component_racks import Rack
 
 
 @dataclass

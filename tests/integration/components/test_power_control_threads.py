@@ -2,9 +2,9 @@
 
 import trio
 
-from cluster.rack.ledger.commands import BudgetSet, ChangePrepared, Slot
-from tests.support.harness.component_racks import FLOOR_WATTS, RACK, Rack
-from tests.support.harness.hosts import until
+from cluster.power.ledger.commands import BudgetSet, ChangePrepared, Slot
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.power.component_racks import FLOOR_WATTS, RACK, Rack
 
 
 async def test_caps_and_ledger_are_written_with_the_default_pool_exhausted(tmp_path):

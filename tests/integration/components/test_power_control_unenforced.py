@@ -7,27 +7,27 @@ from pathlib import Path
 import pytest
 import trio
 
-from cluster.rack.freeze import FreezeCommand, encode_freeze_command
-from cluster.rack.ledger.commands import BudgetSet
-from cluster.rack.model import NodeState
-from cluster.rack.wire import decode_node_state, encode_node_state
-from esnode.power import controller as driver_module
-from esnode.power.controller import PowerController
-from esnode.power.dependencies import NodePowerSettings
+from cluster.power.freeze import FreezeCommand, encode_freeze_command
+from cluster.power.ledger.commands import BudgetSet
+from cluster.status.model import NodeState
+from cluster.status.wire import decode_node_state, encode_node_state
+from esnode.model.readings.snapshot import Snapshot
+from esnode.power.node import controller as driver_module
+from esnode.power.node.controller import PowerController
+from esnode.power.node.dependencies import NodePowerSettings
+from esnode.power.node.readiness import power_gate_of
+from esnode.power.node.view import power_status_of
 from esnode.power.plan import device_limits as devices_module
-from esnode.power.readiness import power_gate_of
 from esnode.power.report.status_rack import describe_power
-from esnode.power.view import power_status_of
-from esnode.readings.snapshot import Snapshot
 from tests.support.fakes.limit_devices import MemoryDevice
-from tests.support.harness.component_racks import (
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.power.component_racks import (
     FLOOR_WATTS,
     RACK,
     SETTLE_SECONDS,
     Node,
     Rack,
 )
-from tests.support.harness.hosts import until
 
 
 @pytest.fixture

@@ -5,12 +5,12 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from cluster.base.structs import replace
-from cluster.rack.units import PowerDomainId
+from cluster.power.units import PowerDomainId
+from esnode.model.documents.power import DomainStatus
+from esnode.power.node.view import power_status_of, throttle_watts_of
 from esnode.power.report.status_rack import describe_domain
-from esnode.power.view import power_status_of, throttle_watts_of
-from esnode.readings.schemas.power import DomainStatus
-from tests.support.harness.component_racks import Node, Rack
-from tests.support.harness.hosts import sees, until
+from tests.support.harness.cluster.hosts import sees, until
+from tests.support.harness.power.component_racks import Node, Rack
 
 ROW = PowerDomainId("row:a")
 WAIT_SECONDS = 90

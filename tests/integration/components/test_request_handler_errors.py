@@ -9,8 +9,8 @@ import pytest
 
 from cluster.identity.chains import NodeIdentity
 from cluster.transport.connection import StreamRefused
-from tests.support.harness.cluster_services import agent, token_of
-from tests.support.harness.hosts import Cluster
+from tests.support.harness.cluster.cluster_services import agent, token_of
+from tests.support.harness.cluster.hosts import Cluster
 
 
 async def broken(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:

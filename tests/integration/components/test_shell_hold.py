@@ -9,11 +9,11 @@ import sys
 import psutil
 import pytest
 
-from esnode._instrument import install
-from esnode.workloads._process.local import LocalProcesses
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_processes import bench
-from tests.support.harness.peer_processes import find_program
+from esnode.jobs.hook import install
+from esnode.jobs.process.local import LocalProcesses
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_processes import bench
+from tests.support.harness.third_party.peer_processes import find_program
 
 TRAINING = """
 import itertools, os, pathlib, signal, sys, time

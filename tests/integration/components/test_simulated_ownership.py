@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.simulated.store import Store
-from tests.support.harness.agents import run_esnode
+from tests.support.harness.agent.agents import run_esnode
 
 AGENT_UID = 65534
 

@@ -10,7 +10,12 @@ import sys
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY, clean_environment, running_agent, wait_until
+from tests.support.harness.agent.agents import (
+    REPOSITORY,
+    clean_environment,
+    running_agent,
+    wait_until,
+)
 
 
 def test_prolog_drains_through_slurm_bin_path(tmp_path):

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from cluster.base.structs import replace
-from esnode._instrument import STATE_FOLDER
-from esnode._instrument.esnode_hook.formats import RESUME_SCHEMA
-from esnode.workloads._model.records import Result
-from tests.support.harness.agents import wait_until
-from tests.support.harness.job_processes import bench
+from esnode.jobs.hook import STATE_FOLDER
+from esnode.jobs.hook.esnode_hook.formats import RESUME_SCHEMA
+from esnode.jobs.model.records import Result
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_processes import bench
 
 LOOP = """
 import itertools, os, sys, time, esnode_hook

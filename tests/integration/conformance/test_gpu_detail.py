@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.base import DeviceFault
-from esnode.readings.gpu_detail import ACTIVITY_UNITS, GpuDetail
-from tests.support.harness.gpu_benches import NVIDIA_BENCHES, GpuBench
+from esnode.model.readings.gpu_detail import ACTIVITY_UNITS, GpuDetail
+from tests.support.harness.hardware.gpu_back_ends import NVIDIA_BENCHES, GpuBench
 
 
 @pytest.fixture(params=[pytest.param(name, id=name) for name in NVIDIA_BENCHES])

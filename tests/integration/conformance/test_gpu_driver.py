@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
-from esnode.readings.gpu import GpuReading
-from tests.support.harness.gpu_benches import BENCHES, GpuBench
+from esnode.model.readings.gpu import GpuReading
+from tests.support.harness.hardware.gpu_back_ends import BENCHES, GpuBench
 
 SETTLE_SECONDS = 3.0
 """An accepted limit must be enforced within this time."""

@@ -20,8 +20,8 @@ from cluster.transport.connection_limiter import PeerConnectionLimits
 from cluster.transport.stream import StreamLimits
 from cluster.transport.stream_frames import End as EndFrame
 from cluster.transport.stream_frames import Part, Request, encode_frame
-from tests.support.harness.hosts import until
-from tests.support.harness.stream_ends import (
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.cluster.stream_ends import (
     QUICK,
     End,
     Served,

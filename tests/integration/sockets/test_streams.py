@@ -11,8 +11,8 @@ from cluster.transport.connection import StreamFailed, StreamRefused
 from cluster.transport.stream import StreamLimits
 from tests.support.builders.identities import Lab
 from tests.support.fakes.udp_cores import unused_port
-from tests.support.harness.hosts import until
-from tests.support.harness.stream_ends import LAB, QUICK, End, serving
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.cluster.stream_ends import LAB, QUICK, End, serving
 
 
 @pytest.mark.parametrize(

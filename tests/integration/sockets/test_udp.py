@@ -19,10 +19,10 @@ from cluster.transport.binding import (
     open_udp_socket,
 )
 from cluster.transport.udp import BATCH_COUNT, FRESH_SECONDS, STALE_SECONDS, UdpDriver
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 from tests.support.fakes.udp_cores import Driven, Noted, ScriptedCore, driven, unused_port
-from tests.support.harness.agents import wait_until
-from tests.support.harness.hosts import until
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.cluster.hosts import until
 
 HOSTS = [pytest.param("127.0.0.1", id="ipv4"), pytest.param("::1", id="ipv6")]
 

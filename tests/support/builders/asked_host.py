@@ -12,9 +12,9 @@ from cluster.gossip.view import LocalGossipStatus, MemberView
 from cluster.identity.limit_log import LimitLog
 from cluster.identity.operator_log import OperatorLog
 from cluster.membership.peer import PeerView
-from cluster.rack.model import RackBudgetSummary
-from cluster.rack.report import NodeReport, encode_report
-from cluster.rack.wire import encode_node_state
+from cluster.status.model import RackBudgetSummary
+from cluster.status.report import NodeReport, encode_report
+from cluster.status.wire import encode_node_state
 from cluster.transport.connection import StreamFailed
 from esnode.federation.service import ClusterService
 from tests.support.builders.cluster_known import OWN, STATE, known, node_id

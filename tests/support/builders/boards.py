@@ -3,16 +3,16 @@
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from esnode.api.metrics import answer_metrics
-from esnode.api.snapshot_cache import CachedSnapshot, SnapshotCache
-from esnode.api.status import describe
-from esnode.api.web import ASGIApp
+from esnode.agent.api.metrics import answer_metrics
+from esnode.agent.api.snapshot_cache import CachedSnapshot, SnapshotCache
+from esnode.agent.api.status import describe
+from esnode.agent.api.web import ASGIApp
 from esnode.config import Config
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
-from esnode.metrics import METRICS, Renderer
-from esnode.readings.sample import SourceStatus
-from esnode.readings.snapshot import Snapshot
+from esnode.model.readings.sample import SourceStatus
+from esnode.model.readings.snapshot import Snapshot
+from esnode.telemetry.metrics import METRICS, Renderer
 from tests.support.builders.snapshots import rich_snapshot, rich_view
 
 

@@ -1,8 +1,8 @@
 """Builds nodes and racks as test input for the predictions of `esnode power capacity`."""
 
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
-from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
+from esnode.power.forecast.model import DemandStep, GpuDemand, NodeDemand
 
 
 def node(*demand, floor_watts=1000):

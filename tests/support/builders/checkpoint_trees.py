@@ -9,19 +9,19 @@ import trio
 
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
-from esnode.migration.checkpoints.blocking import DiskThreadPool
-from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
-from esnode.migration.checkpoints.fetch_state import FetchSettings
-from esnode.migration.checkpoints.requests import TransferId
-from esnode.migration.checkpoints.safe_open import TreeLocation
-from esnode.migration.checkpoints.server import CheckpointOffer, CheckpointServer
-from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea, StagingLimits
-from esnode.migration.checkpoints.transport import (
+from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
+from esnode.jobs.migration.checkpoints.client import CheckpointDownload, DownloadTicket
+from esnode.jobs.migration.checkpoints.fetch_state import FetchSettings
+from esnode.jobs.migration.checkpoints.requests import TransferId
+from esnode.jobs.migration.checkpoints.safe_open import TreeLocation
+from esnode.jobs.migration.checkpoints.server import CheckpointOffer, CheckpointServer
+from esnode.jobs.migration.checkpoints.staging import DeclaredSize, StagingArea, StagingLimits
+from esnode.jobs.migration.checkpoints.transport import (
     CheckpointTransport,
     TransferFailed,
     TransferRefused,
 )
-from esnode.migration.checkpoints.tree import HashedTree, hash_tree
+from esnode.jobs.migration.checkpoints.tree import HashedTree, hash_tree
 
 MIB = 1024 * 1024
 JOB = "j-0123456789ab"

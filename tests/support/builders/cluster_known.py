@@ -1,14 +1,19 @@
 """Builds what one agent knows about its cluster, as input for tests of the cluster status."""
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId, NodeName, RackId
+from cluster.base.members import MemberState
 from cluster.gossip.messages import NEVER, Address, Version
 from cluster.gossip.view import GossipView, MemberView
 from cluster.membership.peer import PeerView
-from cluster.rack.model import NodeState
-from esnode.federation.status import ClusterSnapshot, ReportedNodeState, _cluster_steps, _rack_steps
-from esnode.federation.status_warnings import ClusterFaults
-from esnode.runtime._steps import at_once
+from cluster.status.model import NodeState
+from esnode.base.steps import at_once
+from esnode.federation.status.document import (
+    ClusterSnapshot,
+    ReportedNodeState,
+    _cluster_steps,
+    _rack_steps,
+)
+from esnode.federation.status.warnings import ClusterFaults
 from tests.support.builders.identities import NOW, Lab
 
 LAB = Lab()

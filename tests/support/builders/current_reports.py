@@ -1,12 +1,12 @@
 """Builds the meter report that a node gossips for a PDU which measures currents."""
 
-from cluster.rack.meter import MeterReport, MeterState
-from esnode.power.measure.external_meters._current_reports import (
+from cluster.power.meter import MeterReport, MeterState
+from esnode.model.readings.currents import CircuitCurrent, MeterCurrents
+from esnode.power.measure.external_meters.current_reports import (
     CurrentReport,
     amperes_by_place,
     encode_currents,
 )
-from esnode.readings._currents import CircuitCurrent, MeterCurrents
 
 
 def meter_report(meter_id, amperes, **more):

@@ -1,7 +1,7 @@
 """Builds a telemetry snapshot from given GPU readings."""
 
-from esnode.readings.gpu import GpuInventory
-from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.model.readings.gpu import GpuInventory
+from esnode.model.readings.snapshot import GpuState, Snapshot
 
 
 def snapshot_of(*readings, lost=0):

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
-from esnode.metrics import METRICS, Metric, MetricsView, Renderer
+from esnode.telemetry.metrics import METRICS, Metric, MetricsView, Renderer
 
 Series = tuple[str, tuple[tuple[str, str], ...]]
 """A metric's name and its sorted labels."""

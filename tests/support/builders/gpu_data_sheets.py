@@ -6,9 +6,9 @@ The figures are as commonly listed, and were not checked against hardware.
 from itertools import combinations
 from typing import NamedTuple
 
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.workloads.scheduler._gpu_speed import estimate_peak
-from esnode.workloads.scheduler.curves import PEAKS, Peak
+from esnode.jobs.placement.rules.curves import PEAKS, Peak
+from esnode.jobs.placement.rules.gpu_speed import estimate_peak
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
 
 
 class Sheet(NamedTuple):

@@ -1,7 +1,7 @@
 """Builds telemetry snapshots of a machine with a few GPUs."""
 
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.snapshot import GpuState, Snapshot
 
 
 def gpu(number: int, **more) -> GpuState:

@@ -4,13 +4,13 @@ import msgspec
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from esnode._cluster_jobs.recovery.backups import JobBackup, backup_of
-from esnode.migration._transfer.job_wire import encode_job
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job, Owner
-from esnode.workloads._model.records import Result
-from esnode.workloads._model.spec import JobSpec
+from esnode.jobs.cluster.recovery.backups import JobBackup, backup_of
+from esnode.jobs.migration.job_wire import encode_job
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job, Owner
+from esnode.jobs.model.records import Result
+from esnode.jobs.model.spec import JobSpec
+from esnode.model.job_states import Phase
 
 JOB = JobId("0" * 26)
 OWNER, HOLDER, OTHER = (NodeId(bytes([number]) * 16) for number in (1, 2, 3))

@@ -1,7 +1,7 @@
 """Builds the entries that a node writes to its job journal, such as "submitted" and "ended"."""
 
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.records import (
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.records import (
     Declined,
     Ended,
     HandedOver,
@@ -14,8 +14,8 @@ from esnode.workloads._model.records import (
     StopRequested,
     Submitted,
 )
-from esnode.workloads._model.spec import JobSpec
-from esnode.workloads._model.state import encode_stored_spec
+from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.state import encode_stored_spec
 
 JOB = JobId("01jd0000000000000000000000")
 OTHER = JobId("01jd0000000000000000000001")

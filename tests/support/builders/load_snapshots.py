@@ -1,7 +1,7 @@
 """Builds the telemetry snapshots from which the agent derives each device's power load."""
 
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 
 
 def snapshot(

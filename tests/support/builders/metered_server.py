@@ -4,12 +4,12 @@ import random
 
 from cluster.base.structs import replace
 from esnode.drivers.simulated.sensors import Fans, SimulatedMeter, parse_sensors
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from esnode.power.measure.snapshot_loads import device_loads
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.draw_feedback import NodeDrawTracker
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 
 NAMES = ("gpu0", "gpu1", "gpu2", "gpu3")
 LIMIT_WATTS, IDLE_WATTS = 340, 70

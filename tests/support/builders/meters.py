@@ -2,11 +2,11 @@
 
 import tomlkit
 
-from cluster.rack.meter import MeterState
-from esnode.metrics.model import MeterStats
+from cluster.power.meter import MeterState
+from esnode.model.readings.currents import CircuitCurrent, MeterCurrents
+from esnode.model.readings.meters import MeterStatus, Point
 from esnode.power.measure.external_meters.pue import compute_pue
-from esnode.readings._currents import CircuitCurrent, MeterCurrents
-from esnode.readings.meters import MeterStatus, Point
+from esnode.telemetry.metrics.model import MeterStats
 
 
 def table(protocol, port, **keys):

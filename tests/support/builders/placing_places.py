@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
-from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
+from esnode.jobs.placement.rules.request import ResourceRequest
 
 GIB = 1024**3
 H100 = "NVIDIA H100 80GB HBM3"

@@ -8,19 +8,19 @@ from typing import Any
 
 from cluster.base.ids import ClusterId, NodeId, OperatorId
 from cluster.identity.operator_records import OpaqueCommand, OperatorRecord, SignedRecord, log_root
-from cluster.rack.ledger.commands import (
+from cluster.power.ledger.commands import (
     GenesisCommand,
     PowerCommand,
     Slot,
     dynamic_watts,
     encode_power_command,
 )
-from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
-from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
-from esnode.power.admin.inventory import InventoryNode
-from esnode.readings._domain_draw import Load, add_loads
-from esnode.readings._power_states import SLOTS_WITHOUT_NODE
-from esnode.readings.schemas._draw import DomainDraw
+from cluster.power.ledger.domain_config import DomainConfig, read_domain_configs
+from cluster.power.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.model.documents.draw import DomainDraw
+from esnode.model.domain_draw import Load, add_loads
+from esnode.model.power_states import SLOTS_WITHOUT_NODE
+from esnode.power.budgets.inventory import InventoryNode
 from tests.support.builders.cluster_documents import node, quantity
 
 RACK = PowerDomainId("rack:r01")

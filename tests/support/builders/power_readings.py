@@ -1,12 +1,12 @@
 """Readings of power sensors and of the BMC, and the node power derived from them."""
 
-from esnode.readings.power import (
+from esnode.model.readings.power import (
     DcmiPowerReading,
     PowerReading,
     PowerSensorReading,
 )
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import PowerState
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import PowerState
 from esnode.telemetry.derive.power import (
     EnergyPrice,
     PowerDeriver,

@@ -5,7 +5,7 @@ An efficiency profile is an operator's file of rules, such as power limits for c
 
 import yaml
 
-from esnode.policy.parser import parse_profile
+from esnode.control.policy.parser import parse_profile
 
 HOT = "gpu_temp_celsius > 80"
 ALWAYS = "gpu_temp_celsius > 1"

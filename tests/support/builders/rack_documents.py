@@ -8,16 +8,16 @@ from dataclasses import replace
 from typing import Any
 
 from cluster.base.ids import NodeId
-from cluster.rack.actuator import ActuatorView
-from cluster.rack.ledger.commands import GenesisCommand, Slot, dynamic_watts
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.ledger import LedgerView
-from cluster.rack.power_effects import PowerView
-from cluster.rack.rows import AccountReport, PowerDemand
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
+from cluster.power.actuator import ActuatorView
+from cluster.power.effects import PowerView
+from cluster.power.ledger.commands import GenesisCommand, Slot, dynamic_watts
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.ledger import LedgerView
+from cluster.power.rows import AccountReport, PowerDemand
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
+from esnode.model.readings.limits import LimitRange
 from esnode.power.report.status import DeviceFact, PeerPowerReport, PowerStatus, RowFact
 from esnode.power.report.status_rack import describe_power
-from esnode.readings.limits import LimitRange
 
 RACK = PowerDomainId("rack:r01")
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)

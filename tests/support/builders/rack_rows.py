@@ -3,8 +3,8 @@ budget.
 """
 
 from cluster.base.ids import NodeId
-from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, Epoch
+from cluster.power.rows import AccountReport, Credit, PendingTransfer, PowerDemand
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, Epoch
 
 BUDGET = BudgetVersion(sequence=1, watts=10_000)
 """A budget of 10 kW.

@@ -3,8 +3,8 @@
 It has an NVLink that is down, a split MIG instance and an unhealthy fabric.
 """
 
-from esnode.readings.gpu import EccCount
-from esnode.readings.gpu_detail import (
+from esnode.model.readings.gpu import EccCount
+from esnode.model.readings.gpu_detail import (
     ACTIVE,
     ACTIVITY_UNITS,
     SWITCH,
@@ -16,7 +16,7 @@ from esnode.readings.gpu_detail import (
     GpuNeighbour,
     PcieErrors,
 )
-from esnode.readings.host import Absence
+from esnode.model.readings.host import Absence
 
 PCIE_ERRORS = (
     PcieErrors(severity="correctable", errors_total=3, kinds=(("RxErr", 3),)),

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from esnode.readings.gpu import (
+from esnode.model.readings.gpu import (
     EccCount,
     GpuIdentity,
     GpuInventory,
@@ -10,8 +10,8 @@ from esnode.readings.gpu import (
     GpuReading,
     ProcessOwner,
 )
-from esnode.readings.host import Absence
-from esnode.readings.snapshot import GpuState
+from esnode.model.readings.host import Absence
+from esnode.model.readings.snapshot import GpuState
 from tests.support.builders.rich_gpu_details import FABRIC, gpu_detail
 from tests.support.builders.rich_host import ABSENT, AWKWARD
 

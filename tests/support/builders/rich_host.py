@@ -1,9 +1,7 @@
 """Host readings with every field set to a fixed value, on which tests can rely."""
 
-from esnode.metrics.aliases_node import MEMORY_SIZES, PROTOCOL_COUNTERS
-from esnode.metrics.aliases_system import SOCKET_COUNTS, TRACKING_COUNTERS
-from esnode.readings.app import AppReading, LatencyTotal, TokenCount
-from esnode.readings.host import (
+from esnode.model.readings.app import AppReading, LatencyTotal, TokenCount
+from esnode.model.readings.host import (
     Absence,
     BlockDeviceReading,
     CpuReading,
@@ -19,7 +17,7 @@ from esnode.readings.host import (
     SoftnetReading,
     TemperatureReading,
 )
-from esnode.readings.power import (
+from esnode.model.readings.power import (
     BmcSensorReading,
     DcmiPowerReading,
     IpmiReading,
@@ -28,6 +26,8 @@ from esnode.readings.power import (
     RaplZoneReading,
     SupplyReading,
 )
+from esnode.telemetry.metrics.aliases_node import MEMORY_SIZES, PROTOCOL_COUNTERS
+from esnode.telemetry.metrics.aliases_system import SOCKET_COUNTS, TRACKING_COUNTERS
 
 AWKWARD = 'a "quoted" back\\slash\nnew line Ünïcode 電力'
 """A label value with every character that the exposition formats escape."""

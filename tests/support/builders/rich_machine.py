@@ -1,8 +1,6 @@
 """Readings of a machine's hardware and workloads, with every field set to a fixed value."""
 
-from esnode.metrics.aliases_node import PORT_COUNTERS
-from esnode.metrics.aliases_system import PROTOCOL_COUNTERS_6
-from esnode.readings.hardware import (
+from esnode.model.readings.hardware import (
     ClockReading,
     FanReading,
     HardwareReading,
@@ -14,8 +12,15 @@ from esnode.readings.hardware import (
     RdmaPortReading,
     RdmaReading,
 )
-from esnode.readings.snapshot import ClockState, GpuJob, GpuJobs, GroupUse, ProcessUse, WorkState
-from esnode.readings.system import (
+from esnode.model.readings.snapshot import (
+    ClockState,
+    GpuJob,
+    GpuJobs,
+    GroupUse,
+    ProcessUse,
+    WorkState,
+)
+from esnode.model.readings.system import (
     ArrayReading,
     BondReading,
     DiskIdentity,
@@ -29,8 +34,10 @@ from esnode.readings.system import (
     WatchdogReading,
     ZoneReading,
 )
-from esnode.readings.textfile import TextfileFamily, TextfileReading, TextfileStatus
-from esnode.readings.work import GroupReading, ProcessReading
+from esnode.model.readings.textfile import TextfileFamily, TextfileReading, TextfileStatus
+from esnode.model.readings.work import GroupReading, ProcessReading
+from esnode.telemetry.metrics.aliases_node import PORT_COUNTERS
+from esnode.telemetry.metrics.aliases_system import PROTOCOL_COUNTERS_6
 from tests.support.builders.rich_host import ABSENT, AWKWARD, CPU
 
 

@@ -1,8 +1,8 @@
 """Defines a job that is running on the local node, as input for tests."""
 
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.job import Job, Owner
-from esnode.workloads._model.spec import JobSpec
+from esnode.jobs.model.job import Job, Owner
+from esnode.jobs.model.spec import JobSpec
+from esnode.model.job_states import Phase
 from tests.support.builders.job_records import JOB
 
 SPEC = JobSpec(name="work", command=("python", "train.py"), environment=(("A", "b"),))

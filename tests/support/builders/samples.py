@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TypeVar
 
-from esnode.readings.gpu import GpuInventory, GpuReading
-from esnode.readings.host import CpuReading
-from esnode.readings.power import PowerReading, RaplZoneReading
-from esnode.readings.sample import Reading, Sample, SourceState, SourceStatus
+from esnode.model.readings.gpu import GpuInventory, GpuReading
+from esnode.model.readings.host import CpuReading
+from esnode.model.readings.power import PowerReading, RaplZoneReading
+from esnode.model.readings.sample import Reading, Sample, SourceState, SourceStatus
 from tests.support.builders.snapshots import gpu_identity, gpu_uuid
 
 T = TypeVar("T")

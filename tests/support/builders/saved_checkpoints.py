@@ -3,8 +3,8 @@
 import os
 from pathlib import Path
 
-from esnode.workloads._model.job import Job, Owner
-from tests.support.harness.checkpoint_nodes import CURRENT_USER, Node
+from esnode.jobs.model.job import Job, Owner
+from tests.support.harness.jobs.checkpoint_nodes import CURRENT_USER, Node
 
 
 def owned(folder: Path, owner: Owner) -> None:

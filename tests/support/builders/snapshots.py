@@ -5,22 +5,12 @@ The values are fixed, so that tests can state their expected results.
 
 from dataclasses import replace
 
-from esnode.metrics import (
-    AgentStats,
-    ClusterStats,
-    ControlStats,
-    DroppedSeries,
-    JobStats,
-    MetricsView,
-    RackPowerStats,
-)
-from esnode.metrics.model import AiopsStats, HistoryStats, PolicyStats
-from esnode.readings._fabric_start import FabricManagerStart
-from esnode.readings._ignoring.entries import IgnoredConditions
-from esnode.readings.events import GpuFault
-from esnode.readings.host import Absence
-from esnode.readings.sample import SourceStatus
-from esnode.readings.snapshot import (
+from esnode.model.readings.events import GpuFault
+from esnode.model.readings.fabric_start import FabricManagerStart
+from esnode.model.readings.host import Absence
+from esnode.model.readings.ignoring.entries import IgnoredConditions
+from esnode.model.readings.sample import SourceStatus
+from esnode.model.readings.snapshot import (
     AppState,
     CpuUsage,
     DegradationFlag,
@@ -34,6 +24,16 @@ from esnode.readings.snapshot import (
     Snapshot,
 )
 from esnode.telemetry.events.counters import EventCount, EventStats
+from esnode.telemetry.metrics import (
+    AgentStats,
+    ClusterStats,
+    ControlStats,
+    DroppedSeries,
+    JobStats,
+    MetricsView,
+    RackPowerStats,
+)
+from esnode.telemetry.metrics.model import AiopsStats, HistoryStats, PolicyStats
 from tests.support.builders.meters import meter_stats
 from tests.support.builders.rich_gpus import INVENTORY, LOST_GPU, gpu_identity, gpu_state, gpu_uuid
 from tests.support.builders.rich_host import (

@@ -2,7 +2,7 @@
 
 import random
 
-from simulations.replay._training.case import GPUS, Case, JobSpec
+from simulations.replay.training.case import GPUS, Case, JobSpec
 
 NODE_BUDGET_WATTS = 6240
 """A node's budget, which is 70% of its maximum draw."""

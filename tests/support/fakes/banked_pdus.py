@@ -14,14 +14,14 @@ from dataclasses import replace
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.drivers.simulated.sensors import Sensors, SimulatedMeter
 from esnode.drivers.simulated.store import NoMachine, Store
-from simulations._phasors.currents import breaker_amperes, feed_watts
-from simulations._phasors.peaks import BreakerPeaks
-from simulations._phasors.wiring import DELTA, WYE, Breaker, bank_breaker
+from simulations.phasors.currents import breaker_amperes, feed_watts
+from simulations.phasors.peaks import BreakerPeaks
+from simulations.phasors.wiring import DELTA, WYE, Breaker, bank_breaker
 from tests.support.builders.meters import table
 from tests.support.fakes.redfish import collection, link, redfish_service
-from tests.support.harness.meter_servers import SECRET, Snmpd
-from tests.support.harness.power_racks import boottime_seconds
-from tests.support.harness.simulated_pdu import SimulatedPdu
+from tests.support.harness.power.power_racks import boottime_seconds
+from tests.support.harness.power.simulated_pdu import SimulatedPdu
+from tests.support.harness.third_party.meter_servers import SECRET, Snmpd
 
 SENSORS = Sensors(period_seconds=3, mean_seconds=1, lag_seconds=1, noise_ratio=0.005, step_watts=10)
 GAIN_ERROR_RATIO = 0.02

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 import trio
 from trio.testing import MockClock
 
-from esnode.control.calibration.analysis import analyze
-from esnode.control.calibration.experiment import Experiment
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+from esnode.power.calibration.analysis import analyze
+from esnode.power.calibration.experiment import Experiment
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from tests.support.builders.samples import bare_gpu
 
 CPU_WATTS, CPU_WATTS_MIN = 180, 150

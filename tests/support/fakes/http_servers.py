@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from esnode.api.server import Server
+from esnode.agent.api.server import Server
 
 RESET = struct.pack("ii", 1, 0)
 """The SO_LINGER value with which closing a socket sends a TCP reset."""

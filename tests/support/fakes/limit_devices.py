@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.limits import FoundDevices
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 
 
 @dataclass

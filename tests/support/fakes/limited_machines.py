@@ -1,14 +1,14 @@
 """A machine whose devices obey their power limits at once."""
 
-from esnode.power.measure.device_draws import DeviceLoad
-from esnode.power.measure.supply import Efficiency
-from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings.limits import (
+from esnode.model.readings.limits import (
     EnforcedLimit,
     Kind,
     LimitRange,
     LimitWritten,
 )
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
 
 SETTLE_SECONDS = 2.0
 EXACT = Efficiency(points=((0, 1.0),))

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job
-from esnode.workloads._process.adapters import AttemptStatus, JobAllocation
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
+from esnode.jobs.process.adapters import AttemptStatus, JobAllocation
 
 
 @dataclass

@@ -13,7 +13,7 @@ from cluster.gossip.inputs import Datagram, Input, PortUnreachable
 from cluster.gossip.messages import Address
 from cluster.transport.binding import open_udp_socket
 from cluster.transport.udp import UdpDriver
-from esnode.runtime.clock import unix_seconds
+from esnode.base.clock import unix_seconds
 
 
 @dataclass(frozen=True)

@@ -14,24 +14,24 @@ import trio
 
 from cluster.base import system
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
-from esnode.api.status import describe
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
+from esnode.agent.api.status import describe
+from esnode.agent.assembly import power as power_factory
 from esnode.cli.power import slowdown
-from esnode.daemon._assembly import power as power_factory
 from esnode.drivers.nvml import session, slow_fields
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity._domain_part import Setting
+from esnode.model.routes.power import NODE_POWER
+from esnode.power.budgets.inventory import InventoryNode
+from esnode.power.forecast.domain_part import Setting
+from esnode.power.node.view import power_status_of
 from esnode.power.plan.originals import OriginalLimits
 from esnode.power.report.status_rack import describe_power
-from esnode.power.view import power_status_of
-from esnode.readings._routes.power import NODE_POWER
 from esnode.telemetry.collectors import gpu_detail
 from esnode.telemetry.registry import make_plan
 from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.telemetry.worker import InlineWorkerPool
 from tests.support.builders.job_records import NOW, OTHER, SPEC, submitted
-from tests.support.harness.ticked_agent import TickedAgent
+from tests.support.harness.agent.ticked_agent import TickedAgent
 
 NODE_ID = NodeId(bytes(16))
 MARGIN_PPM = 30_000
@@ -137,7 +137,7 @@ class InlineAgent:
         """
         document = describe_power(power_status_of(self.node.power))
         self._patch.setattr(
-            "esnode.sdk._base.node_reader.fetch",
+            "esnode.sdk.base.node_reader.fetch",
             lambda _, route, **__: document if route is NODE_POWER else {"series": []},
         )
         slot = Slot(name="u01", floor_watts=self.writer.devices.lowest_watts, node_id=NODE_ID)

@@ -15,7 +15,7 @@ def preload() -> None:
     """Import only what `esnode agent` imports, in its order, so that no import error is hidden."""
     gc.disable()
     importlib.import_module("esnode.cli").block_optional_imports()
-    for name in ("esnode.cli.agent", "esnode.api.listener", "esnode.daemon.node"):
+    for name in ("esnode.cli.agent", "esnode.agent.api.listener", "esnode.agent.node"):
         importlib.import_module(name)
     gc.freeze()
     gc.enable()

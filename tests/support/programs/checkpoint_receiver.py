@@ -11,10 +11,10 @@ from pathlib import Path
 
 import trio
 
-from esnode.migration.checkpoints.disks import free_bytes
-from esnode.migration.checkpoints.errors import CheckpointRefused
-from esnode.migration.checkpoints.fetch_state import FetchSettings
-from esnode.migration.checkpoints.staging import StagingArea
+from esnode.jobs.migration.checkpoints.disks import free_bytes
+from esnode.jobs.migration.checkpoints.errors import CheckpointRefused
+from esnode.jobs.migration.checkpoints.fetch_state import FetchSettings
+from esnode.jobs.migration.checkpoints.staging import StagingArea
 from tests.support.builders.checkpoint_trees import ROOMY, DirectTransport, offered
 
 

@@ -14,14 +14,14 @@ import sys
 
 
 def preload_esnode() -> None:
-    from esnode.runtime.optional_imports import block_optional_imports
+    from esnode.base.optional_imports import block_optional_imports
 
     block_optional_imports()
     for package in ("esnode.cli", "esnode.sdk"):
         path = importlib.import_module(package).__path__
         for module in pkgutil.walk_packages(path, f"{package}."):
             importlib.import_module(module.name)
-    importlib.import_module("esnode.runtime.http_deadline")
+    importlib.import_module("esnode.base.http_deadline")
 
 
 def preload_life() -> None:

@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from esnode.cli import main
-from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.records import AnyRecord
+from esnode.jobs.model.journal import JobJournal
+from esnode.jobs.model.records import AnyRecord
 
 FAULT = "fault"
 
@@ -57,8 +57,8 @@ class DyingJournal(JobJournal):
 
 
 if __name__ == "__main__":
-    import esnode.daemon._assembly.workloads
+    import esnode.agent.assembly.workloads
 
-    esnode.daemon._assembly.workloads.JobJournal = DyingJournal  # type: ignore[misc]
+    esnode.agent.assembly.workloads.JobJournal = DyingJournal  # type: ignore[misc]
     sys.argv = ["esnode", *sys.argv[4:]]
     main()

@@ -3,7 +3,7 @@
 import sys
 from pathlib import Path
 
-from tests.support.harness.job_processes import bench, is_alive, pause
+from tests.support.harness.jobs.job_processes import bench, is_alive, pause
 
 
 def main(folder: Path) -> None:

@@ -9,13 +9,13 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
-from esnode.readings._job_states import Phase
-from esnode.workloads._model.job import Job, Owner
-from esnode.workloads._model.spec_parser import spec_of
-from esnode.workloads._process import cgroups
-from esnode.workloads._process.local import LocalProcesses
+from esnode.jobs.model.job import Job, Owner
+from esnode.jobs.model.spec_parser import spec_of
+from esnode.jobs.process import cgroups
+from esnode.jobs.process.local import LocalProcesses
+from esnode.model.job_states import Phase
 from tests.support.builders.job_records import JOB
-from tests.support.harness.job_processes import GIVEN, pause
+from tests.support.harness.jobs.job_processes import GIVEN, pause
 
 
 def main(folder: Path) -> None:

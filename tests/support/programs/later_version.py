@@ -7,7 +7,7 @@ version is thus a real process that sends different bytes.
 import shutil
 from pathlib import Path
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
     "gossip/wire.py": (
@@ -50,10 +50,10 @@ CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
             "        request.offered[:OFFER_MAX], 9,\n",
         ),
     ),
-    "rack/report.py": (
+    "status/report.py": (
         ("            report.view_digest,\n", "            report.view_digest,\n            5,\n"),
     ),
-    "rack/wire.py": (
+    "status/wire.py": (
         (
             "(*fields, *_trim_defaults((*before_conditions, conditions, *trimmed_after)))",
             "(*fields, *before_conditions, conditions, state.supports_nested_domains, 3)",

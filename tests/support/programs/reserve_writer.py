@@ -14,11 +14,11 @@ import sys
 import time
 from pathlib import Path
 
-from cluster.base._reserve import reserve_of
 from cluster.base.durable import RecordLog
 from cluster.base.files import replace_file
-from esnode.runtime.json_lines import append_lines
-from esnode.runtime.state_dir import StateDirectory
+from cluster.base.reserve import reserve_of
+from esnode.base.json_lines import append_lines
+from esnode.base.state_dir import StateDirectory
 
 NOBODY = 65534
 WRITES = 200

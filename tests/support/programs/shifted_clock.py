@@ -3,7 +3,7 @@
 python -m tests.support.programs.shifted_clock UNIX_SECONDS python -m esnode agent ...
 """
 
-# ruff: noqa: TID251  # this replaces the clock that esnode.runtime.clock reads
+# ruff: noqa: TID251  # this replaces the clock that esnode.base.clock reads
 
 import runpy
 import sys

@@ -17,8 +17,8 @@ from tests.support.harness.virtual_time import VirtualTime
 
 VIRTUAL = VirtualTime()  # before the imports that bind `time.sleep` as a default argument
 
+from esnode.agent.node import Node  # noqa: E402
 from esnode.cli import main  # noqa: E402
-from esnode.daemon.node import Node  # noqa: E402
 from esnode.drivers.simulated.driver import SimulatedGpus  # noqa: E402
 from esnode.telemetry.collectors.cpu import CpuCollector  # noqa: E402
 

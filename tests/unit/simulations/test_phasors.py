@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simulations._phasors.catalog import PDUS, SERVERS
-from simulations._phasors.currents import breaker_amperes, feed_watts
-from simulations._phasors.failures import WorstCase
-from simulations._phasors.peaks import BreakerPeaks
-from simulations._phasors.wiring import (
+from simulations.phasors.catalog import PDUS, SERVERS
+from simulations.phasors.currents import breaker_amperes, feed_watts
+from simulations.phasors.failures import WorstCase
+from simulations.phasors.peaks import BreakerPeaks
+from simulations.phasors.wiring import (
     DELTA,
     LINES,
     WYE,

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 from tests.support.plugins.result_record import read_record
 
 SUITE = """

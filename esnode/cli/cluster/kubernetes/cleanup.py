@@ -10,12 +10,17 @@ from cluster.base.structs import replace
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.remote import require_local_option
 from esnode.cli.shared.text import echo
-from esnode.kubernetes.client import KubernetesClient, Object
-from esnode.kubernetes.invites import MEMBER_LABEL
-from esnode.kubernetes.settings import KubernetesSettings, kubernetes_settings
-from esnode.schedulers.kubernetes.api import ApiError, NodeApi
-from esnode.schedulers.kubernetes.backend import CONDITION, PAGE_SIZE
-from esnode.schedulers.kubernetes.objects import DRAIN_TAINT, HEADROOM, MIGRATION_TAINT, taints_of
+from esnode.control.schedulers.kubernetes.api import ApiError, NodeApi
+from esnode.control.schedulers.kubernetes.backend import CONDITION, PAGE_SIZE
+from esnode.control.schedulers.kubernetes.client import KubernetesClient, Object
+from esnode.control.schedulers.kubernetes.invites import MEMBER_LABEL
+from esnode.control.schedulers.kubernetes.objects import (
+    DRAIN_TAINT,
+    HEADROOM,
+    MIGRATION_TAINT,
+    taints_of,
+)
+from esnode.control.schedulers.kubernetes.settings import KubernetesSettings, kubernetes_settings
 
 _LABELS = (HEADROOM, MEMBER_LABEL)
 _NOT_FOUND = 404

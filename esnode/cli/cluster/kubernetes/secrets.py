@@ -6,8 +6,10 @@ import json
 import click
 
 from cluster.base.ids import parse_rack
+from esnode.base.inputs.errors import shortened_list
+from esnode.base.inputs.ranges import expand_names
 from esnode.cli.cluster.admission import operator_session
-from esnode.cli.shared._durations import seconds_of
+from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import (
     exits_on_error,
     load_operator_folder,
@@ -17,17 +19,15 @@ from esnode.cli.shared.options import (
     with_socket,
 )
 from esnode.cli.shared.text import echo
-from esnode.config._cluster_port import with_cluster_port
-from esnode.display.cluster_text import utc_time
-from esnode.inputs._ranges import expand_names
-from esnode.inputs.errors import shortened_list
-from esnode.sdk._base.keys import require_authority
-from esnode.sdk._membership.helm_secrets import (
+from esnode.config.cluster_port import with_cluster_port
+from esnode.sdk.base.keys import require_authority
+from esnode.sdk.cluster.helm_secrets import (
     check_invite_lifetime,
     invite_files,
     operator_files,
     split_files,
 )
+from esnode.views.text.cluster_text import utc_time
 
 _CHART_SECRETS = 10
 """The default of `cluster.inviteSecretCount`."""

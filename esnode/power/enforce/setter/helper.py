@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import NoReturn
 
 from cluster.base.structs import replace
-from esnode.drivers._call_stats import NVML_CALLS, OWN
 from esnode.drivers.access import GpuAccess
 from esnode.drivers.base import DriverUnavailable
+from esnode.drivers.call_stats import NVML_CALLS, OWN
 from esnode.drivers.calls import DeviceCalls
 from esnode.power.enforce.setter.messages import LimitsRead, ListRanges, Reply, Request
 from esnode.power.enforce.setter.remote import (

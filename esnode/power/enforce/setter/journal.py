@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.base.files import atomic_write
-from esnode.runtime.json_lines import append_lines, is_full
+from esnode.base.json_lines import append_lines, is_full
 
 NAME = "power-setter.log"
 BYTES_MAX = 1 << 20

@@ -15,9 +15,9 @@ from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.calls import DeviceCalls
 from esnode.drivers.limits.gpu import GpuLimits
 from esnode.drivers.limits.rapl import RaplLimits
+from esnode.model.readings.gpu import GpuIdentity
 from esnode.power.enforce.setter.journal import Journal
 from esnode.power.enforce.setter.setter import PowerSetter
-from esnode.readings.gpu import GpuIdentity
 from esnode.telemetry.registry import Hardware
 
 _ARCHIVE_BYTES_MAX = 64 << 20

@@ -18,8 +18,8 @@ from cluster.base.fields import (
     read_text,
 )
 from cluster.base.structs import dataclass
-from esnode.readings.host import Absence
-from esnode.readings.limits import (
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import (
     EnforcedLimit,
     Kind,
     Limit,

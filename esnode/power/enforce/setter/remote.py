@@ -14,6 +14,7 @@ from typing import Protocol
 
 from cluster.base.codec import DOCUMENT_BYTES_MAX
 from cluster.base.errors import Malformed, Misuse
+from esnode.base.clock import monotonic_seconds
 from esnode.power.enforce.setter.messages import (
     Refused,
     Reply,
@@ -23,7 +24,6 @@ from esnode.power.enforce.setter.messages import (
     encode_reply,
     encode_request,
 )
-from esnode.runtime.clock import monotonic_seconds
 
 DEADLINE_SECONDS = 15.0
 """Longer than the setter's combined deadlines, so that its own errors arrive first."""

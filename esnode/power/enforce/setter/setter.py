@@ -22,11 +22,23 @@ from functools import partial
 from itertools import count
 
 from cluster.base.structs import dataclass, replace
+from esnode.base.clock import unix_seconds
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout, QuickReads
 from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.limits.base import FoundDevices, LimitDevices
 from esnode.drivers.limits.gpu import GpuLimits
+from esnode.model.codes import ReasonCode
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import (
+    RESULT_UNKNOWN,
+    EnforcedLimit,
+    Limit,
+    LimitOutcome,
+    LimitRange,
+    LimitRefused,
+    LimitWritten,
+)
 from esnode.power.enforce.setter.journal import Journal
 from esnode.power.enforce.setter.messages import (
     DEVICES_MAX,
@@ -46,18 +58,6 @@ from esnode.power.enforce.setter.messages import (
     _PersistenceSet,
     _SetPersistence,
 )
-from esnode.readings.codes import ReasonCode
-from esnode.readings.host import Absence
-from esnode.readings.limits import (
-    RESULT_UNKNOWN,
-    EnforcedLimit,
-    Limit,
-    LimitOutcome,
-    LimitRange,
-    LimitRefused,
-    LimitWritten,
-)
-from esnode.runtime.clock import unix_seconds
 
 DEVICE_DEADLINE_SECONDS = 2.0
 """A hundred times what NVML takes for a call (10 to 20 ms, zeus issue 29)."""

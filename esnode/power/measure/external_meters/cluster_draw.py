@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from cluster.base._members import DEPARTED_STATES
 from cluster.base.errors import Malformed
-from cluster.rack._summary_pace import summary_age_seconds_max
-from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from cluster.rack.wire import decode_rack_state
+from cluster.base.members import DEPARTED_STATES
+from cluster.power.rebalancing import ROW_ALIVE_SECONDS
+from cluster.status.summary_pace import summary_age_seconds_max
+from cluster.status.wire import decode_rack_state
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping, Sequence
 import structlog
 import trio
 
-from cluster.rack.meter import MeterReport, MeterState
+from cluster.power.meter import MeterReport, MeterState
 from esnode.config.meters import GOSSIPED_ROLES, parse_meters
 from esnode.drivers.meters.meter import NetworkMeter, empty_status
-from esnode.readings.meters import MeterStatus
+from esnode.model.readings.meters import MeterStatus
 
 log = structlog.get_logger("esnode.meters")
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from cluster.base.structs import replace
-from esnode.readings.meters import MeterStatus, Pue
+from esnode.model.readings.meters import MeterStatus, Pue
 
 RATIO_MAX = 5.0
 """A higher ratio means that most IT equipment is not measured."""

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.meter import (
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.meter import (
     AGE_SECONDS_MAX,
     MeteredDraw,
     MeterReading,
@@ -23,10 +23,10 @@ from cluster.rack.meter import (
     NodeDraw,
     sum_of_nodes,
 )
-from cluster.rack.model import NodeState
-from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from esnode.power.measure.external_meters._history import OtherLoad, Poll, SamePeriodSum
-from esnode.readings._feedback import RACK_METER
+from cluster.power.rebalancing import ROW_ALIVE_SECONDS
+from cluster.status.model import NodeState
+from esnode.model.feedback import RACK_METER
+from esnode.power.measure.external_meters.history import OtherLoad, Poll, SamePeriodSum
 
 LAG_SECONDS = 15.0
 """How long a meter may trail the nodes, in addition to its reading's age."""

@@ -12,8 +12,8 @@ Terms:
   it describes. The *implied* draw is the devices' draw that would explain the reading.
 - The *fit* is the straight line from the devices' draw to the meter's reading.
 
-Each reading counts once, against its matched draw. This module learns the fit. `_control_bounds`
-derives what power control relies on from it, and `_shown_draw` what the node reports.
+Each reading counts once, against its matched draw. This module learns the fit. `control_bounds`
+derives what power control relies on from it, and `shown_draw` what the node reports.
 """
 
 from bisect import bisect_right
@@ -24,23 +24,23 @@ from math import inf
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
-from esnode.power.measure.node_estimate._control_bounds import (
+from esnode.model.readings.snapshot import NodePower
+from esnode.power.measure.node_estimate.control_bounds import (
     HIGH_DEVIATIONS,
     LOW_DEVIATIONS,
     control_bounds,
 )
-from esnode.power.measure.node_estimate._earlier_load import EarlierLoad
-from esnode.power.measure.node_estimate._present_value import (
+from esnode.power.measure.node_estimate.earlier_load import EarlierLoad
+from esnode.power.measure.node_estimate.fit import MeterFit, MeterPoint
+from esnode.power.measure.node_estimate.history import DrawHistory
+from esnode.power.measure.node_estimate.noise import MeterNoise
+from esnode.power.measure.node_estimate.present_value import (
     ANSWER_SECONDS,
     SKEW_SECONDS,
     PresentValue,
 )
-from esnode.power.measure.node_estimate._shown_draw import shown_watts
-from esnode.power.measure.node_estimate.fit import MeterFit, MeterPoint
-from esnode.power.measure.node_estimate.history import DrawHistory
-from esnode.power.measure.node_estimate.noise import MeterNoise
+from esnode.power.measure.node_estimate.shown_draw import shown_watts
 from esnode.power.measure.node_estimate.timing import _PERIOD_SECONDS_MAX, LEAD_SECONDS, MeterTiming
-from esnode.readings.snapshot import NodePower
 
 _POINTS_MAX = 150
 """The readings that are retained, to fit again when the noise turns out to be different."""

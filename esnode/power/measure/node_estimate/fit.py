@@ -11,7 +11,7 @@ jump. A precise meter corrects the line within two readings, and a noisy one ove
 from math import exp, sqrt
 from typing import NamedTuple
 
-from esnode.power.measure.node_estimate._likelihood import SLOPE, SLOPE_ERROR
+from esnode.power.measure.node_estimate.likelihood import SLOPE, SLOPE_ERROR
 from esnode.power.measure.node_estimate.timing import MatchedDraw
 
 _SLOPE_HIGH = 1.32

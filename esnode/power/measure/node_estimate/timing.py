@@ -10,8 +10,8 @@ from math import exp, inf, log1p
 from statistics import median_low
 
 from cluster.base.structs import dataclass
-from esnode.power.measure.node_estimate._likelihood import SLOPE, log_likelihood
 from esnode.power.measure.node_estimate.history import DrawHistory
+from esnode.power.measure.node_estimate.likelihood import SLOPE, log_likelihood
 
 LEAD_SECONDS = 1
 """GPUs report an average, so an instantaneous meter can be this far ahead of them."""

@@ -8,8 +8,8 @@ from collections import Counter
 
 import pytest
 
-from cluster.base._members import MemberState
 from cluster.base.ids import ClusterId, NodeId
+from cluster.base.members import MemberState
 from cluster.base.signatures import SIGNATURE_BYTES
 from cluster.gossip.envelope import DropReason
 from cluster.gossip.inputs import PortUnreachable
@@ -27,7 +27,7 @@ from cluster.gossip.statements import member_body
 from simulations import faults
 from simulations.forgery import claim, datagram, forged, member_record, statement
 from simulations.observations import AllSee, changes_to, status_of, view_of
-from tests.support.harness.gossip_stories import joined
+from tests.support.harness.cluster.gossip_stories import joined
 
 OTHER_CLUSTER = ClusterId(b"some-other-one!!")
 

@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.base._members import MemberState
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.members import MemberState
 from cluster.base.structs import replace
 from cluster.gossip.messages import (
     DigestPage,
@@ -31,8 +31,8 @@ from cluster.membership.records import (
     decode_request,
     encode_membership_record,
 )
-from cluster.rack.report import decode_report, encode_report
-from cluster.rack.wire import (
+from cluster.status.report import decode_report, encode_report
+from cluster.status.wire import (
     decode_node_state,
     decode_rack_state,
     encode_node_state,
@@ -43,7 +43,7 @@ from simulations.forgery import FAR, datagram, statement
 from simulations.observations import status_of, view_of
 from tests.compat.golden import cases, stream_cases
 from tests.compat.golden.keys import CLUSTER, FIRST, SIGNER
-from tests.support.harness.gossip_stories import joined
+from tests.support.harness.cluster.gossip_stories import joined
 
 LATER: Document = ("of a later version", (1, b"x"), None)
 

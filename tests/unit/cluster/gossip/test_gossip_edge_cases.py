@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.base._members import MemberState
 from cluster.base.ids import ClusterId
+from cluster.base.members import MemberState
 from cluster.gossip.envelope import Envelope, parse_envelope
 from cluster.gossip.inputs import Backlog
 from cluster.gossip.messages import Address, PingRequest
@@ -13,7 +13,7 @@ from simulations.fleet import Fleet
 from simulations.network import CUT
 from simulations.node import Node
 from simulations.observations import AllSee, changes_to, status_of, view_of
-from tests.support.harness.gossip_stories import joined
+from tests.support.harness.cluster.gossip_stories import joined
 
 
 @pytest.mark.parametrize("seed", range(1, 7))

@@ -8,10 +8,10 @@ import random
 
 import pytest
 
-from cluster.base._members import MemberState
 from cluster.base.codec import encode_document
 from cluster.base.errors import Misuse
 from cluster.base.ids import ClusterId, NodeId, NodeName, RackId
+from cluster.base.members import MemberState
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.gossip.broadcast_queue import BroadcastPriority, BroadcastQueue, retransmit_limit
 from cluster.gossip.effects import HighWaterMark

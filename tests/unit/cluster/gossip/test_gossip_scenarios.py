@@ -6,12 +6,12 @@ import sys
 
 import pytest
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from simulations import faults
 from simulations.fleet import Fleet
 from simulations.observations import AllSee, changes_to, sees_all, status_of, view_of
 from tests.architecture.source_files import ROOT
-from tests.support.harness.gossip_stories import joined, run_eventful
+from tests.support.harness.cluster.gossip_stories import joined, run_eventful
 from tests.support.harness.slow_cases import seeds
 
 
@@ -383,7 +383,7 @@ def test_same_seed_gives_same_trace_for_any_python_hash_seed() -> None:
 
     elsewhere = [
         subprocess.run(
-            [sys.executable, "-m", "tests.support.harness.gossip_stories", "7"],
+            [sys.executable, "-m", "tests.support.harness.cluster.gossip_stories", "7"],
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
             cwd=ROOT,
             capture_output=True,

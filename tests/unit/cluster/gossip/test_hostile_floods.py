@@ -14,7 +14,7 @@ from cluster.membership.records import encode_membership_record
 from simulations import faults
 from simulations.forgery import datagram, member_record
 from tests.support.builders.rosters import RosterBuilder
-from tests.support.harness.gossip_stories import joined
+from tests.support.harness.cluster.gossip_stories import joined
 
 GONE = NodeRevoked(node_id=NodeId(bytes(16)), note="gone")
 

@@ -1,6 +1,6 @@
 """Quick lookups in the member list give the same answers as a scan of all members."""
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from simulations import faults
 from simulations.fleet import Fleet
 from simulations.observations import view_of

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.identity.admission_rules import _utc
-from esnode.runtime.times import utc_text
+from esnode.base.times import utc_text
 
 
 @given(st.integers(0, 2**37))

@@ -35,7 +35,7 @@ from cluster.identity.permissions import OperatorRole, Permissions
 from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.node.factory import make_roster
 from cluster.node.state_store import ClusterStateStore
-from esnode.sdk._base.log import VerifiedLog, renewed_cancellations
+from esnode.sdk.base.log import VerifiedLog, renewed_cancellations
 from tests.support.builders.identities import DAY, NOW, Lab
 
 NODE = NodeId(bytes(16))

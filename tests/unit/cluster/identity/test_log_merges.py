@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from cluster.base.ids import OperatorId
 from cluster.base.structs import replace
-from cluster.identity._log_history import History, encode_merges, merged_heads
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
+from cluster.identity.log_history import History, encode_merges, merged_heads
 from cluster.identity.operator_log import read_log
 from cluster.identity.operator_records import (
     CertificateRevoked,
@@ -20,18 +20,18 @@ from cluster.identity.operator_records import (
 )
 from cluster.membership.record_store import RecordStore
 from cluster.membership.records import SyncRequest, decode_request, encode_request
-from cluster.rack.declarations import Declaration, encode_declaration
-from cluster.rack.ledger.commands import (
+from cluster.power.declarations import Declaration, encode_declaration
+from cluster.power.ledger.commands import (
     BudgetSet,
     ChangePrepared,
     GenesisCommand,
     Slot,
     encode_power_command,
 )
-from cluster.rack.ledger.domain_config import domain_configs_of, read_domain_configs
-from cluster.rack.units import SHARES_TOTAL
-from esnode.power.admin.cuts import budgets_before_cuts
-from esnode.sdk._base.log import _verify
+from cluster.power.ledger.domain_config import domain_configs_of, read_domain_configs
+from cluster.power.units import SHARES_TOTAL
+from esnode.power.budgets.cuts import budgets_before_cuts
+from esnode.sdk.base.log import _verify
 from tests.support.builders.identities import NOW
 from tests.support.builders.rosters import RosterBuilder, roster_of
 from tests.support.examples import examples
@@ -197,7 +197,7 @@ def test_configs_updated_by_each_record_equal_those_of_the_whole_log(steps):
             ),
         }
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("cluster.rack.ledger.domain_config._VERSIONS_MAX", 2)
+            patch.setattr("cluster.power.ledger.domain_config._VERSIONS_MAX", 2)
             log.sign(statements[kind], log.records[-back])
             assert domain_configs_of(log.roster.log) == read_domain_configs(log.roster.log.records)
         assert budgets_before_cuts(log.roster.log) == budgets_before_cuts(replace(log.roster.log))

@@ -8,11 +8,11 @@ import pytest
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
-from esnode._cluster_jobs.queue.cluster_scheduler import _describe_full_nodes, _summarize_refusals
 from esnode.cli import cli
-from esnode.display._budget_advice import budget_advice
-from esnode.workloads.scheduler.filters import _GpuRefusal, _too_few
-from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.jobs.cluster.queue.cluster_scheduler import _describe_full_nodes, _summarize_refusals
+from esnode.jobs.placement.rules.filters import _GpuRefusal, _too_few
+from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.views.text.budget_advice import budget_advice
 from tests.support.builders.power_documents import slot_document
 
 HEADROOM = dict.fromkeys(

@@ -14,12 +14,12 @@ import pytest
 from click.testing import CliRunner, Result
 
 from esnode import __version__
-from esnode.api.status import describe
+from esnode.agent.api.status import describe
 from esnode.cli import COMMANDS, SUMMARIES, cli
 from esnode.cli.metrics import PROFILES
-from esnode.metrics import PROFILES as SERVED_PROFILES
-from esnode.readings.sample import SourceStatus
-from esnode.readings.snapshot import Snapshot
+from esnode.model.readings.sample import SourceStatus
+from esnode.model.readings.snapshot import Snapshot
+from esnode.telemetry.metrics import PROFILES as SERVED_PROFILES
 from tests.support.builders.snapshots import rich_snapshot
 from tests.support.fakes.metrics_servers import Answer, send, serve
 

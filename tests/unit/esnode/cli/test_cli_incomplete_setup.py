@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from esnode.api.status import describe
+from esnode.agent.api.status import describe
 from esnode.cli import cli
-from esnode.readings.snapshot import Snapshot
+from esnode.model.readings.snapshot import Snapshot
 from esnode.telemetry.scheduler import CollectorScheduler
 from tests.support.fakes.agent_api import fake_agent
 

@@ -14,9 +14,9 @@ import pytest
 import trio
 from click.testing import CliRunner, Result
 
-from esnode.api.guardrails import PATH, add_guardrail_controls, add_guardrail_views
-from esnode.api.request_body import BadRequest
-from esnode.api.web import App, Response
+from esnode.agent.api.guardrails import PATH, add_guardrail_controls, add_guardrail_views
+from esnode.agent.api.request_body import BadRequest
+from esnode.agent.api.web import App, Response
 from esnode.cli import cli
 from esnode.cli.control import status_lines
 from esnode.control import audit
@@ -27,7 +27,7 @@ from esnode.control.guardrails.types import Mode
 from esnode.control.kill_switch import read_pauses
 from esnode.control.stats import count_control
 from tests.support.builders.action_cases import proposal
-from tests.support.harness.executor_bench import Bench
+from tests.support.harness.control.executor_bench import Bench
 
 
 @pytest.fixture(autouse=True)

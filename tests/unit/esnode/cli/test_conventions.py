@@ -9,15 +9,15 @@ import pytest
 from click.testing import CliRunner
 
 from esnode import client
+from esnode.base.clock import unix_seconds
 from esnode.cli import SECTIONS, cli
 from esnode.cli.cluster.health import WARNING_CODES
 from esnode.cli.shared.groups import CommandGroup
 from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_note
-from esnode.display.cluster_text import utc_time
-from esnode.display.text import table_row
-from esnode.federation import status_warnings
-from esnode.runtime.clock import unix_seconds
+from esnode.federation.status import warnings as status_warnings
+from esnode.views.text.cluster_text import utc_time
+from esnode.views.text.text import table_row
 from tests.support.fakes.agent_api import fake_agent
 
 JOB = {

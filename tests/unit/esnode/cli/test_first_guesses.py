@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from esnode.cli import cli
 from esnode.cli.shared.context import EXIT_UNREACHABLE, EXIT_USAGE
-from tests.support.harness.cluster_machines import new_machine
+from tests.support.harness.cluster.cluster_machines import new_machine
 
 WORKS = None
 GUESSES = {

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from esnode.cli import cli
-from tests.support.harness.cluster_machines import Machine, new_machine, token_of
+from tests.support.harness.cluster.cluster_machines import Machine, new_machine, token_of
 
 
 @pytest.fixture

@@ -2,8 +2,8 @@
 
 import pytest
 
-from esnode.inputs._ranges import choices_text
-from esnode.sdk._curtailment.limit_status import Compliance
+from esnode.base.inputs.ranges import choices_text
+from esnode.sdk.curtailment.limit_status import Compliance
 
 
 def test_many_racks_are_listed_as_a_range():

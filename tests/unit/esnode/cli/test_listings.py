@@ -10,13 +10,13 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from esnode.aiops.model import Cause
 from esnode.cli import cli, watch
 from esnode.cli.shared import since
-from esnode.display.events import cause_text, what_and_why
+from esnode.insights.aiops.model import Cause
+from esnode.views.text.events import cause_text, what_and_why
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import fake_agent
-from tests.support.harness.cluster_machines import new_machine
+from tests.support.harness.cluster.cluster_machines import new_machine
 
 
 def job(name, user, node_name, state):

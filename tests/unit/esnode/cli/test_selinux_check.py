@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
+from esnode.base.state_dir import StateDirectory
 from esnode.cli.checks import _check_selinux
-from esnode.runtime.state_dir import StateDirectory
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,9 @@ import tomllib
 import pytest
 from click.testing import CliRunner
 
-from esnode.cli import _setup_checks, cli
-from tests.support.harness.agents import REPOSITORY
+from esnode.cli import cli
+from esnode.cli import setup_checks as _setup_checks
+from tests.support.harness.agent.agents import REPOSITORY
 
 
 @pytest.fixture(autouse=True)

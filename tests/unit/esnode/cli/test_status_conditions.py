@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.conditions import Condition, ConditionKind
-from esnode.api.status import describe
+from cluster.status.conditions import Condition, ConditionKind
+from esnode.agent.api.status import describe
 from esnode.cli.status import render
-from esnode.console.screens.common import degradation
 from esnode.control.status_conditions import telemetry_conditions
+from esnode.views.console.screens.common import degradation
 from tests.support.builders.samples import source
 from tests.support.builders.snapshots import gpu_uuid, rich_snapshot
 

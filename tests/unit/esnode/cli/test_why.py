@@ -13,8 +13,8 @@ from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_dry_run
 from esnode.control.guardrails.types import DryRun, Evidence, Mode, Proposal
 from esnode.control.status import describe_control
-from esnode.display.gpu_names import named_gpus
-from esnode.workloads._inventory.pace import Training
+from esnode.jobs.inventory.pace import Training
+from esnode.views.text.gpu_names import named_gpus
 from tests.support.builders.action_cases import rules
 from tests.support.builders.cluster_known import describe_cluster, known, member
 from tests.support.builders.power_documents import (

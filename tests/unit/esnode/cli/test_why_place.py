@@ -2,7 +2,7 @@
 kind of alert.
 """
 
-from esnode.cli._why_place import _alert_lines
+from esnode.cli.why_place import _alert_lines
 
 
 def alert(node, collector):

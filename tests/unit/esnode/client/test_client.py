@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from esnode import client
+from esnode.base.clock import monotonic_seconds
 from esnode.client import (
     AgentForbids,
     AgentRefused,
@@ -22,7 +23,6 @@ from esnode.client import (
     socket_endpoint,
     url_endpoint,
 )
-from esnode.runtime.clock import monotonic_seconds
 from tests.support.fakes.agent_api import NO_CLUSTER, fake_agent
 
 

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from esnode import client
-from esnode._fetch import fetch
-from esnode.readings._routes.jobs import JOB, STOP_JOB
-from esnode.sdk._base.plan import apply
-from esnode.sdk._base.progress import poll
-from esnode.sdk._base.session import Session
+from esnode.client.routes import fetch
+from esnode.model.routes.jobs import JOB, STOP_JOB
+from esnode.sdk.base.plan import apply
+from esnode.sdk.base.progress import poll
+from esnode.sdk.base.session import Session
 
 STALL_SECONDS = 10
 ENDPOINT = client.url_endpoint("http://127.0.0.1:1")

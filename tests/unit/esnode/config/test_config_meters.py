@@ -11,7 +11,7 @@ import pytest
 from esnode.config import ConfigError, load
 from esnode.config.meters import parse_meters
 from tests.support.builders.meters import config_text, table
-from tests.support.harness.manual import read_pages
+from tests.support.harness.views.manual import read_pages
 
 MANUAL = read_pages("operating/meters.md", "reference/meter-protocols.md")
 EXAMPLES = tomllib.loads("".join(re.findall(r"```toml\n(.*?)```", MANUAL, re.S)))["drivers"]

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode.base.inputs.errors import BadValue
 from esnode.config.sockets import SshTarget, parse_ssh_url
-from esnode.inputs.errors import BadValue
 
 
 @pytest.mark.parametrize(

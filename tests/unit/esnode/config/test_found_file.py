@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from esnode.cli import cli
 from esnode.config import load
 from esnode.config.load import find_file
-from tests.support.harness.agents import needs_root
+from tests.support.harness.agent.agents import needs_root
 
 OTHER_USER = 54321
 

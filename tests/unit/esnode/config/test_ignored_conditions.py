@@ -5,11 +5,11 @@ import tomllib
 
 import pytest
 
-from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
-from esnode.config._ignored_conditions import parse_ignored_conditions
-from esnode.inputs.errors import BadValue
-from esnode.readings._ignoring.entries import IgnoredConditions
-from esnode.readings._ignoring.kinds import DIAGNOSES, REFUSALS, Parts
+from cluster.status.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from esnode.base.inputs.errors import BadValue
+from esnode.config.ignored_conditions import parse_ignored_conditions
+from esnode.model.readings.ignoring.entries import IgnoredConditions
+from esnode.model.readings.ignoring.kinds import DIAGNOSES, REFUSALS, Parts
 from tests.support.builders.config_files import load_all, problems_of
 
 UUID = "GPU-5a889549-86cd-3b1b-685e-24042771850c"

@@ -5,9 +5,9 @@ They are refused, and the error shows the right form.
 
 import pytest
 
+from esnode.base.inputs.errors import BadValue
 from esnode.config.meter_points import parse_mapping, parse_oid
 from esnode.config.meters import _names
-from esnode.inputs.errors import BadValue
 
 
 @pytest.mark.parametrize("nodes", ["gpu-01 gpu-02", ["gpu-*"], ["gpu-[01-04]"], "gpu-[1,2]"])

@@ -7,9 +7,9 @@ from importlib import import_module
 
 import pytest
 
+from esnode.base.state_dir import StateDirectory
 from esnode.client import AgentStopped, fetch
 from esnode.connection import AgentNotFound, ConnectionFailed, InvalidTarget, open_endpoint
-from esnode.runtime.state_dir import StateDirectory
 
 
 @pytest.fixture

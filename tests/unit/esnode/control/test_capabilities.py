@@ -13,7 +13,7 @@ from esnode.control.claimed_limits import ClaimedLimits
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter.journal import Journal
 from esnode.power.enforce.setter.setter import PowerSetter
-from esnode.power.limit_manager import LimitManager
+from esnode.power.node.limit_manager import LimitManager
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.power.plan.device_limits import PowerDevices
 

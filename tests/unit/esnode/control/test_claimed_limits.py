@@ -9,13 +9,13 @@ import pytest
 
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.base import FoundDevices
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter.journal import Journal
 from esnode.power.enforce.setter.setter import PowerSetter
-from esnode.power.limit_manager import LimitManager
+from esnode.power.node.limit_manager import LimitManager
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings.limits import EnforcedLimit, LimitRange
 
 
 class SlowGpu:

@@ -7,15 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.base.structs import replace
-from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
-from cluster.rack.wire import decode_node_state, encode_node_state
+from cluster.status.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from cluster.status.wire import decode_node_state, encode_node_state
 from esnode.cli.cluster.health import WARNING_CODES, exit_code
 from esnode.control import conditions
 from esnode.control.conditions import ConditionMonitor
-from esnode.federation.condition_flags import conditions_of, flags_of
-from esnode.federation.status import ReportedNodeState
+from esnode.federation.status.condition_flags import conditions_of, flags_of
+from esnode.federation.status.document import ReportedNodeState
 from esnode.power.gate import PowerGate
 from tests.support.builders.cluster_known import STATE, codes, describe_cluster, known, member
 from tests.support.builders.identities import NOW

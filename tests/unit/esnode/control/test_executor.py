@@ -21,8 +21,8 @@ from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.rules import EVERYTHING, Pause
 from esnode.control.guardrails.types import ActionResult, DryRun, Execute, Mode, Skip, Verdict
 from tests.support.builders.action_cases import proposal, ticket_of
-from tests.support.harness.executor_bench import Bench
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
+from tests.support.harness.control.executor_bench import Bench
 
 WITHIN_SECONDS = 1.0
 """The time within which a kill switch must take effect."""

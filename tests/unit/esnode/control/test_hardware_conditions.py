@@ -10,34 +10,39 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack.conditions import Condition
-from cluster.rack.migration.policy import NodeConditions
-from esnode._cluster_jobs.queries.gpu_listing import GpuLister
-from esnode._cluster_jobs.queries.listing import JobLister
-from esnode._cluster_jobs.queries.listing_wire import ListedJob
-from esnode.api.events import _why_unusable
+from cluster.migration.policy import NodeConditions
+from cluster.status.conditions import Condition
+from esnode.agent.api.events import _why_unusable
+from esnode.agent.assembly.migration import _excluded_gpus
 from esnode.cli.status import _problem_lines
 from esnode.control.conditions import ConditionMonitor
+from esnode.control.schedulers.decisions import drain_reason
+from esnode.control.schedulers.health import NodeHealth
 from esnode.control.status_conditions import telemetry_conditions
-from esnode.daemon._assembly.migration import _excluded_gpus
 from esnode.drivers.ipmi_supplies import missing_supplies, parse_supply_states
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable
 from esnode.federation.node_state import digest
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
-from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, NvmeHealth, NvmeReading
-from esnode.readings.power import IpmiReading, SupplyReading
-from esnode.readings.sample import SourceStatus
-from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.readings.system import ArrayReading
-from esnode.schedulers.decisions import drain_reason
-from esnode.schedulers.health import NodeHealth
-from esnode.telemetry._gpu_problems import with_pending_recovery
+from esnode.jobs.cluster.queries.gpu_listing import GpuLister
+from esnode.jobs.cluster.queries.listing import JobLister
+from esnode.jobs.cluster.queries.listing_wire import ListedJob
+from esnode.jobs.inventory.current import Inventory
+from esnode.jobs.inventory.external import ExternalWorkloads
+from esnode.jobs.inventory.lost_gpus import lost_gpus
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.gpu_detail import GpuDetail
+from esnode.model.readings.hardware import (
+    HardwareReading,
+    MemoryErrorsReading,
+    NvmeHealth,
+    NvmeReading,
+)
+from esnode.model.readings.power import IpmiReading, SupplyReading
+from esnode.model.readings.sample import SourceStatus
+from esnode.model.readings.snapshot import GpuState, Snapshot
+from esnode.model.readings.system import ArrayReading
 from esnode.telemetry.degradation import Thresholds, diagnose
-from esnode.workloads._inventory.current import Inventory
-from esnode.workloads._inventory.external import ExternalWorkloads
-from esnode.workloads._inventory.lost_gpus import lost_gpus
+from esnode.telemetry.gpu_problems import with_pending_recovery
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import make_gpus
 
@@ -166,7 +171,7 @@ def test_failing_drive_memory_and_array_are_named():
 )
 def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cause, is_excluded):
     monkeypatch.setattr(ConditionMonitor, "poll", lambda _: NodeConditions())
-    monkeypatch.setattr("esnode.schedulers.health.drain_reason_of", lambda _: "")
+    monkeypatch.setattr("esnode.control.schedulers.health.drain_reason_of", lambda _: "")
     monitor = ConditionMonitor(
         peers=None,
         heat=SimpleNamespace(decisions=(), excluded_gpus=dict),

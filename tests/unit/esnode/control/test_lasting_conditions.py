@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from cluster.rack.ledger.commands import Slot
+from cluster.power.ledger.commands import Slot
 from esnode.control.lasting_conditions import LastingConditions
 from tests.support.builders.rack_documents import A, peer
 

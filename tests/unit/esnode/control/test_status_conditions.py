@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.base._members import MemberState
-from cluster.rack.model import RackBudgetSummary
+from cluster.base.members import MemberState
+from cluster.status.model import RackBudgetSummary
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import summary
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import FEATURES, Evidence, Mode, Proposal
 from esnode.control.status_conditions import controller_conditions, gpu_conditions
-from esnode.display.table import TableStyle
-from esnode.federation.status import ReportedNodeState
-from esnode.readings.snapshot import RatesState
+from esnode.federation.status.document import ReportedNodeState
+from esnode.model.readings.snapshot import RatesState
 from esnode.telemetry.degradation import Thresholds, diagnose
+from esnode.views.text.table import TableStyle
 from tests.support.builders.cluster_known import R02, STATE, codes, describe_cluster, known, member
 from tests.support.builders.gpu_machines import gpu, machine
 

@@ -4,8 +4,8 @@ import pytest
 
 from esnode.drivers.files import Unreadable, read_text
 from esnode.drivers.hwmon import ChipCache, HwmonChip, list_chips, read_power, read_temperatures
-from esnode.readings.host import TemperatureReading
-from esnode.readings.power import PowerSensorReading
+from esnode.model.readings.host import TemperatureReading
+from esnode.model.readings.power import PowerSensorReading
 from tests.support.builders.host_trees import FOLDER, write_chip, write_tree
 
 

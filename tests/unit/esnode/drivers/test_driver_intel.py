@@ -8,7 +8,7 @@ import pytest
 from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.drm import DrmDriver, Intel
 from esnode.drivers.files import Unreadable
-from esnode.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
 from tests.support.builders.drm_trees import MIB, write_client, write_xe
 from tests.support.builders.host_trees import write_tree
 

@@ -14,8 +14,8 @@ from esnode.drivers.ipmi import (
     parse_dcmi,
     parse_sensors,
 )
-from esnode.readings.host import Absence
-from esnode.readings.power import BmcSensorReading, DcmiPowerReading, PowerSensorReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import BmcSensorReading, DcmiPowerReading, PowerSensorReading
 from tests.support.harness.programs import dies, write_program
 
 

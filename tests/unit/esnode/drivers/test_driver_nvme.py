@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.nvme import ADMIN_COMMAND, LOG_BYTES, NEEDS_PRIVILEGE, NvmeDrives
-from esnode.readings.hardware import HardwareReading, NvmeHealth
+from esnode.model.readings.hardware import HardwareReading, NvmeHealth
 from esnode.telemetry.collectors.hardware import HardwareCollector
 from tests.support.builders.host_trees import root_of, write_tree
 

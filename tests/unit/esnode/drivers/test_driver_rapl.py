@@ -5,7 +5,7 @@ import pytest
 
 from esnode.drivers.files import ReadFile, Unreadable, explain_error, read_text
 from esnode.drivers.rapl import find_socket, name_zone, read_zones
-from esnode.readings.power import RaplZoneReading
+from esnode.model.readings.power import RaplZoneReading
 from tests.support.builders.host_trees import FOLDER, write_tree
 
 RANGE = "262143328850\n"

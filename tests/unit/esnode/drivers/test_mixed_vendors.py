@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from esnode.api.status.gpu import describe_gpu
+from esnode.agent.api.status.gpu import describe_gpu
 from esnode.drivers.base import DriverUnavailable, GpuDriver
 from esnode.drivers.composite import CompositeGpuDriver
 from esnode.drivers.drm import Amd, DrmDriver
 from esnode.drivers.nvml import NvmlDriver
-from esnode.metrics import MetricsView
-from esnode.readings.gpu import GpuInventory
-from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.model.readings.gpu import GpuInventory
+from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry.collectors.gpu import GpuCollector
+from esnode.telemetry.metrics import MetricsView
 from tests.support.builders.drm_trees import write_amd
 from tests.support.builders.expositions import series, served
 from tests.support.fakes.nvml import StandInNvml, install

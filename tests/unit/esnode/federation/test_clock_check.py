@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from cluster.base.ids import NodeId
-from esnode.federation import _clock_check
-from esnode.federation._clock_check import ClockCheck
+from esnode.federation import clock_check as _clock_check
+from esnode.federation.clock_check import ClockCheck
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 
 SILENT = PeerRequestFailed("no answer")

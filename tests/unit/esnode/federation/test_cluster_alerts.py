@@ -5,16 +5,16 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.base._members import MemberState
-from cluster.rack.conditions import KIND_TRAITS, Condition, Severity
-from cluster.rack.model import RackBudgetSummary
+from cluster.base.members import MemberState
+from cluster.status.conditions import KIND_TRAITS, Condition, Severity
+from cluster.status.model import RackBudgetSummary
 from esnode.cli.cluster.alerts import _render
-from esnode.display.cluster_text import plain
-from esnode.federation.status import ReportedNodeState
-from esnode.sdk._alerts import _NEXT_STEPS, _alert, _importance, list_alerts, standalone_alerts
+from esnode.federation.status.document import ReportedNodeState
+from esnode.sdk.alerts import _NEXT_STEPS, _alert, _importance, list_alerts, standalone_alerts
+from esnode.views.text.cluster_text import plain
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.builders.identities import NOW
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 SERIOUS = [kind for kind, traits in KIND_TRAITS.items() if traits.severity is not Severity.INFO]
 

@@ -7,12 +7,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeName, RackId
-from cluster.rack.model import NodeState, RackBudgetSummary, RackState, Total
-from esnode.federation.status import RemoteView, ReportedNodeState, _versions, disagreements
-from esnode.federation.status_rows import rack_state
-from esnode.federation.status_warnings import ClusterFaults
+from cluster.base.members import MemberState
+from cluster.status.model import NodeState, RackBudgetSummary, RackState, Total
+from esnode.federation.status.document import (
+    RemoteView,
+    ReportedNodeState,
+    _versions,
+    disagreements,
+)
+from esnode.federation.status.rows import rack_state
+from esnode.federation.status.warnings import ClusterFaults
 from esnode.power.report.status import BudgetConsumers
 from tests.support.builders.cluster_known import (
     OWN,

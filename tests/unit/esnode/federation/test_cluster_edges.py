@@ -14,9 +14,9 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.base._members import MemberState
 from cluster.base.files import CredentialsError
 from cluster.base.ids import NodeId, parse_node_name
+from cluster.base.members import MemberState
 from cluster.gossip.effects import MemberChanged, Paused
 from cluster.gossip.messages import Address
 from cluster.identity.credentials import load_node
@@ -31,7 +31,7 @@ from cluster.node.lifecycle import (
 )
 from cluster.transport import resolver
 from cluster.transport.resolver import AdvertisedAddress, look_up, own_address
-from esnode.api.control_socket import (
+from esnode.agent.api.control_socket import (
     ControlSocketUnusable,
     close_control_socket,
     is_allowed,

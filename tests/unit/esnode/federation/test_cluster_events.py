@@ -8,13 +8,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeId, OperatorId
+from cluster.base.members import MemberState
 from cluster.gossip.effects import MemberChanged
 from cluster.identity.operator_records import NodeRemoved, OperatorRecord, SignedRecord
 from cluster.membership.peer import OperatorRecordAccepted
-from esnode.display.event_filter import MigrationFolder, event_type
 from esnode.federation.events import ClusterEvents
+from esnode.views.text.event_filter import MigrationFolder, event_type
 
 PEER = NodeId(b"\x03" * 16)
 START = 1_800_000_000

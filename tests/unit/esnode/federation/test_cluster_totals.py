@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from cluster.base._members import MemberState
-from cluster.rack.model import JobCounts, RackBudgetSummary, RackState, Total
-from esnode.federation.status import ReportedNodeState
+from cluster.base.members import MemberState
+from cluster.status.model import JobCounts, RackBudgetSummary, RackState, Total
+from esnode.federation.status.document import ReportedNodeState
 from tests.support.builders.cluster_known import (
     R02,
     STATE,

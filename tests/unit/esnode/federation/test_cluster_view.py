@@ -6,10 +6,10 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.base._members import MemberState
 from cluster.base.ids import NodeName, RackId
-from cluster.rack.report import NodeReport, encode_report
-from esnode.federation._rack_reader import DETAIL_SECONDS
+from cluster.base.members import MemberState
+from cluster.status.report import NodeReport, encode_report
+from esnode.federation.rack_reader import DETAIL_SECONDS
 from esnode.federation.stats import _state_ages
 from esnode.federation.view import VIEWS_SECONDS, ClusterView
 from tests.support.builders.asked_host import AskedHost, place, report

@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack.model import MetricsEndpoint, NodeState
-from cluster.rack.wire import decode_node_state, encode_node_state
+from cluster.status.model import MetricsEndpoint, NodeState
+from cluster.status.wire import decode_node_state, encode_node_state
 from esnode.federation.discovery import ScrapeTargets, metrics_endpoint_of
 from tests.support.builders.cluster_known import known, member
 

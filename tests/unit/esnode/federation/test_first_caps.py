@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.conditions import Condition, ConditionKind
-from cluster.rack.ledger.state import NO_VERSION
-from cluster.rack.model import RackBudgetSummary
-from esnode.federation.status import ReportedNodeState
+from cluster.power.ledger.state import NO_VERSION
+from cluster.status.conditions import Condition, ConditionKind
+from cluster.status.model import RackBudgetSummary
+from esnode.federation.status.document import ReportedNodeState
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.builders.rack_documents import RACK, B, row_of
 

@@ -10,18 +10,18 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from cluster.base._members import MemberState
+from cluster.base.members import MemberState
 from cluster.gossip.messages import NEVER
 from cluster.gossip.view import RackView
-from cluster.rack._all_clear import AllClear, ClearDomain
-from cluster.rack.ledger.commands import GenesisCommand, Slot
-from cluster.rack.ledger.domain_config import read_domain_configs
-from cluster.rack.summary import ObservedNode, summarise
-from cluster.rack.units import SHARES_TOTAL
-from cluster.rack.wire import encode_rack_state
-from esnode.api._large_documents import SharedDocument
+from cluster.power.ledger.commands import GenesisCommand, Slot
+from cluster.power.ledger.domain_config import read_domain_configs
+from cluster.power.units import SHARES_TOTAL
+from cluster.status.all_clear import AllClear, ClearDomain
+from cluster.status.summary import ObservedNode, summarise
+from cluster.status.wire import encode_rack_state
+from esnode.agent.api.large_documents import SharedDocument
 from esnode.cli.cluster.screen import StatusOptions, render
-from esnode.federation._all_clear import all_clear_of
+from esnode.federation.all_clear import all_clear_of
 from esnode.federation.view import ClusterView
 from tests.support.builders.asked_host import AskedHost, place, report
 from tests.support.builders.cluster_known import STATE, member, node_id

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from cluster.rack.model import JobCounts, NodeState
-from cluster.rack.wire import encode_node_state
+from cluster.status.model import JobCounts, NodeState
+from cluster.status.wire import encode_node_state
 from esnode.federation.node_state import digest
-from esnode.readings.snapshot import Snapshot
+from esnode.model.readings.snapshot import Snapshot
 from tests.support.builders.snapshots import rich_snapshot
 
 

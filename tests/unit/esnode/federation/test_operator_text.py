@@ -12,8 +12,8 @@ from cluster.identity.operator_records import (
     log_root,
     sign_record,
 )
-from cluster.rack.ledger.commands import BudgetSet, JoinCommand, PowerCommand, RetireCommand
-from cluster.rack.units import FIRST_EPOCH
+from cluster.power.ledger.commands import BudgetSet, JoinCommand, PowerCommand, RetireCommand
+from cluster.power.units import FIRST_EPOCH
 from esnode.federation.operator_text import record_line
 from tests.support.builders.identities import NOW
 from tests.support.builders.power_documents import RACK, Log, founded, node_id

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.rack.limit_schedule import RackLimit
-from esnode.power.rack import _limit_clock
-from esnode.power.rack._limit_clock import LimitClock
+from cluster.power.limit_schedule import RackLimit
+from esnode.power.rack import limit_clock as _limit_clock
+from esnode.power.rack.limit_clock import LimitClock
 
 START = 1_000_000
 BUDGET_WATTS, LIMIT_WATTS = 9000, 4100

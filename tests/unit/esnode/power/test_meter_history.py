@@ -4,10 +4,10 @@ import pytest
 import trio
 import trio.testing
 
-from esnode.power.lifecycle._meter_history import keep_meter_history
+from esnode.model.readings.snapshot import NodePower
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
+from esnode.power.node.lifecycle.meter_history import keep_meter_history
 from esnode.power.plan.draw_feedback import NodeDrawTracker
-from esnode.readings.snapshot import NodePower
 
 STOPPED_SECONDS = 100
 

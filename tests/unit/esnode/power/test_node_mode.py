@@ -5,7 +5,7 @@ Tests each row of the table for this in `docs/power-safety.md`.
 
 import pytest
 
-from esnode.power._mode import NOT_SET, Budget, Mode, NodeFacts, node_mode
+from esnode.power.mode import NOT_SET, Budget, Mode, NodeFacts, node_mode
 
 CAPPED = {"budget": Budget.GOVERNED}
 BOOTING = CAPPED | {"cap_problem": NOT_SET}

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.dependencies import (
+from esnode.power.gate import PowerGate
+from esnode.power.node.dependencies import (
     ALARMS_MAX,
     SHOWN_SECONDS,
     NodePowerSettings,
     PowerDependencies,
 )
-from esnode.power.gate import PowerGate
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.report.audit import PowerAudit
 

@@ -4,8 +4,8 @@ lowest limits.
 
 import pytest
 
-from cluster.rack.actuator import ActuatorView
-from esnode.power.view import parked_reason
+from cluster.power.actuator import ActuatorView
+from esnode.power.node.view import parked_reason
 
 
 @pytest.mark.parametrize(

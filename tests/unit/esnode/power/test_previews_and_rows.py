@@ -7,15 +7,16 @@ assumes.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.power._capacity_verdict import NAMES, _growth, recommendation
-from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, site_limit_warnings
+from esnode.cli.power.capacity_verdict import NAMES, _growth, recommendation
+from esnode.cli.power.preview_advice import breaker_note, compute_bound_note, site_limit_warnings
 from esnode.cli.power.slowdown import _compared
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity._domain_part import Setting, rack_part
-from esnode.power.capacity._forecast import forecast
-from esnode.power.capacity.model import MeterLine
-from esnode.sdk._forecast.capacity_document import describe_capacity
-from esnode.sdk._forecast.demand import (
+from esnode.jobs.placement.rules.job_curve import job_curve
+from esnode.power.budgets.inventory import InventoryNode
+from esnode.power.forecast.domain_part import Setting, rack_part
+from esnode.power.forecast.forecast import forecast
+from esnode.power.forecast.model import MeterLine
+from esnode.sdk.forecast.capacity_document import describe_capacity
+from esnode.sdk.forecast.demand import (
     NodeReading,
     _meter_line,
     _Node,
@@ -23,8 +24,7 @@ from esnode.sdk._forecast.demand import (
     _reading,
     known_demands,
 )
-from esnode.sdk._forecast.predictions import describe_effect
-from esnode.workloads.scheduler._job_curve import job_curve
+from esnode.sdk.forecast.predictions import describe_effect
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 

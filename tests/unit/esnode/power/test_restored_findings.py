@@ -8,23 +8,23 @@ from pathlib import Path
 import pytest
 import trio
 
+from esnode.agent.assembly.meter_settings import node_meter_settings
 from esnode.config import load
-from esnode.daemon._assembly.meter_settings import node_meter_settings
-from esnode.power._mode import Budget, NodeFacts, governed_fault
-from esnode.power._wiring.supply_faults import latest_supply_faults
-from esnode.power.controller import PowerController
-from esnode.power.dependencies import NodePowerSettings, PowerDependencies
+from esnode.model.readings.limits import LimitRange
+from esnode.model.readings.power import IpmiReading, SupplyReading
+from esnode.model.readings.snapshot import Snapshot
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate
-from esnode.power.lifecycle._meter_history import adopt, history_of, replayed
-from esnode.power.lifecycle._restrictions import keep_restrictions
 from esnode.power.measure.meter_verdict import HeldValue, MeterState
+from esnode.power.mode import Budget, NodeFacts, governed_fault
+from esnode.power.node.controller import PowerController
+from esnode.power.node.dependencies import NodePowerSettings, PowerDependencies
+from esnode.power.node.lifecycle.meter_history import adopt, history_of, replayed
+from esnode.power.node.lifecycle.restrictions import keep_restrictions
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.report.audit import PowerAudit
-from esnode.readings.limits import LimitRange
-from esnode.readings.power import IpmiReading, SupplyReading
-from esnode.readings.snapshot import Snapshot
+from esnode.power.wiring.supply_faults import latest_supply_faults
 from tests.support.builders.metered_server import CONFIGURED_WATTS, MeteredServer
 
 GPUS = ("a", "b")
@@ -78,7 +78,7 @@ async def crashed(tmp_path, monkeypatch):
     async def next_snapshot(_):
         await trio.sleep(0.01)
 
-    monkeypatch.setattr("esnode.power.lifecycle._restrictions.next_snapshot", next_snapshot)
+    monkeypatch.setattr("esnode.power.node.lifecycle.restrictions.next_snapshot", next_snapshot)
     async with trio.open_nursery() as nursery:
         agent = await Agent(tmp_path).start(nursery)
         agent.devices.rest.set_learned(1200)

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 SCRIPT = REPOSITORY / "docs/examples/ups-limit.sh"
 ESNODE = """#!/bin/sh

@@ -3,9 +3,9 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.capacity.demand import _fit_settled_meter
-from esnode.sdk._forecast.capacity_document import describe_capacity
-from esnode.sdk._forecast.strict_budget import strict_advice, strict_cost
+from esnode.power.forecast.demand import _fit_settled_meter
+from esnode.sdk.forecast.capacity_document import describe_capacity
+from esnode.sdk.forecast.strict_budget import strict_advice, strict_cost
 from tests.unit.esnode.sdk.test_stated_errors import IDS, STRICT, readings
 
 

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 import pytest
 
 from cluster.identity.operator_records import OpaqueCommand
-from cluster.rack.ledger.commands import BudgetSet, encode_power_command
+from cluster.power.ledger.commands import BudgetSet, encode_power_command
 from esnode import sdk
 from esnode.sdk import (
     Agent,
@@ -25,13 +25,13 @@ from esnode.sdk import (
     Unreachable,
 )
 from tests.support.builders.power_documents import founded, node_id, power_document
-from tests.support.harness.manual import read_pages
-from tests.support.harness.power_machines import (
+from tests.support.harness.power.power_machines import (
     domain_config_of,
     found,
     operators_machine,
     rack_agent,
 )
+from tests.support.harness.views.manual import read_pages
 
 SHORT = {"timeout_seconds": 0.01, "poll_seconds": 0.01}
 LIMIT = {"duration_seconds": 60, "reason": "test"}
@@ -338,7 +338,7 @@ def test_every_exported_name_and_method_is_in_the_manual():
 
 
 def test_loading_the_commands_imports_neither_the_http_client_nor_cryptography():
-    modules = "power.budget, power.limit, power.layout, power.members, cluster.drain, job.submit"
+    modules = "power.budget, power.limit, power.layout, power.members, cluster.drain, jobs.submit"
     script = "".join(f"import esnode.cli.{name}\n" for name in modules.split(", "))
     script += "import sys; print({'httpx', 'cryptography'} & sys.modules.keys())"
 

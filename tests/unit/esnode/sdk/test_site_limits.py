@@ -8,12 +8,12 @@ import re
 import pytest
 
 from cluster.identity.operator_records import OpaqueCommand
-from cluster.rack.declarations import Declaration, encode_declaration
-from cluster.rack.ledger.commands import GenesisCommand, Slot, encode_power_command
-from cluster.rack.units import SHARES_TOTAL
+from cluster.power.declarations import Declaration, encode_declaration
+from cluster.power.ledger.commands import GenesisCommand, Slot, encode_power_command
+from cluster.power.units import SHARES_TOTAL
 from esnode.sdk import Agent, Operator
 from tests.support.builders.power_documents import cluster_nodes, node_id
-from tests.support.harness.power_machines import found, operators_machine, rack_agent
+from tests.support.harness.power.power_machines import found, operators_machine, rack_agent
 
 
 class Site:

@@ -6,12 +6,12 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.cli.power.capacity_screen import render_capacity
-from esnode.power.capacity._calibration import OtherDraw, other_draw
-from esnode.power.capacity._domain_part import Setting
-from esnode.power.capacity.model import MeterLine
-from esnode.sdk._forecast.capacity_document import describe_capacity
-from esnode.sdk._forecast.demand import NodeReading
-from esnode.sdk._forecast.strict_budget import strict_cost
+from esnode.power.forecast.calibration import OtherDraw, other_draw
+from esnode.power.forecast.domain_part import Setting
+from esnode.power.forecast.model import MeterLine
+from esnode.sdk.forecast.capacity_document import describe_capacity
+from esnode.sdk.forecast.demand import NodeReading
+from esnode.sdk.forecast.strict_budget import strict_cost
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 

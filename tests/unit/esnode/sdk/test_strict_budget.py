@@ -7,14 +7,14 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.cli.power.capacity_screen import _render_summary, render_capacity
-from esnode.power.capacity._calibration import OtherDraw
-from esnode.power.capacity._domain_part import Setting
-from esnode.power.capacity._outlook import unused_reserve_watts
-from esnode.power.capacity.demand import _fit_settled_meter
-from esnode.power.capacity.model import MeterLine
-from esnode.sdk._forecast.capacity_document import describe_capacity
-from esnode.sdk._forecast.demand import NodeReading
-from esnode.sdk._forecast.strict_budget import (
+from esnode.power.forecast.calibration import OtherDraw
+from esnode.power.forecast.demand import _fit_settled_meter
+from esnode.power.forecast.domain_part import Setting
+from esnode.power.forecast.model import MeterLine
+from esnode.power.forecast.outlook import unused_reserve_watts
+from esnode.sdk.forecast.capacity_document import describe_capacity
+from esnode.sdk.forecast.demand import NodeReading
+from esnode.sdk.forecast.strict_budget import (
     may_exceed_budget,
     peak_command,
     strict_advice,

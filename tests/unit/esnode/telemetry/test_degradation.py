@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.readings.events import GpuFault
-from esnode.readings.gpu import GpuReading
-from esnode.readings.snapshot import (
+from esnode.model.readings.events import GpuFault
+from esnode.model.readings.gpu import GpuReading
+from esnode.model.readings.snapshot import (
     DegradationFlag,
     DiskUsage,
     GpuState,

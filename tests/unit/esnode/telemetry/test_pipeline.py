@@ -5,10 +5,10 @@ Stale readings are left out, and each failure or recovery of a collector is repo
 
 from dataclasses import replace
 
-from esnode.readings.host import DiskReading, MemoryReading
-from esnode.readings.power import DcmiPowerReading, IpmiReading
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import HealthState
+from esnode.model.readings.host import DiskReading, MemoryReading
+from esnode.model.readings.power import DcmiPowerReading, IpmiReading
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import HealthState
 from esnode.telemetry.degradation import Thresholds
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryChange, TelemetryPipeline
 from tests.support.builders.samples import bare_gpu, cpu_at, gpus_at, sample, source

@@ -5,7 +5,7 @@ import pytest
 from esnode.config import Config
 from esnode.telemetry.registry import Hardware, make_plan
 from esnode.telemetry.scheduler import CollectionPlan
-from tests.support.harness.agents import run_esnode
+from tests.support.harness.agent.agents import run_esnode
 
 
 def plan_of(**settings: object) -> CollectionPlan:

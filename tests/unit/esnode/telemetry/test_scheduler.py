@@ -7,13 +7,13 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from esnode.readings.sample import SourceStatus
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
+from esnode.model.readings.sample import SourceStatus
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.scheduler import CollectionPlan, CollectorScheduler
 from esnode.telemetry.worker import WorkerPool
 from tests.support.fakes.sources import Fan, Hang, Single, collect_for, plan_of, virtual
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
 
 
 def real() -> CollectorScheduler:

@@ -7,11 +7,11 @@ import structlog
 import trio
 from structlog.testing import capture_logs
 
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 from esnode.telemetry.worker import Call, InlineWorkerPool, PollTiming, Worker, WorkerPool
 from tests.support.fakes.sources import Hang
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
 
 TERMS = PollTiming(interval_seconds=5.0, deadline_seconds=2.0, stale_after_seconds=17.0)
 

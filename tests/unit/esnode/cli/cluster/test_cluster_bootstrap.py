@@ -14,7 +14,7 @@ from cluster.identity.tokens import parse_token
 from esnode.config.load import load
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import fake_agent, joined_answer, of_cluster
-from tests.support.harness.cluster_machines import Machine, found, new_machine
+from tests.support.harness.cluster.cluster_machines import Machine, found, new_machine
 
 
 @pytest.fixture

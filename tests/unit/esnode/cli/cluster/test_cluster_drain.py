@@ -9,7 +9,7 @@ from cluster.identity.credentials import load_operator
 from esnode.cli.cluster import drain
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import Answer, fake_agent, of_cluster
-from tests.support.harness.cluster_machines import new_machine
+from tests.support.harness.cluster.cluster_machines import new_machine
 
 ID = "bbbbbb00" + "3" * 24
 ONE_RUNS = {"running": 1, "migrating": 0, "held": 0, "queued": 0}

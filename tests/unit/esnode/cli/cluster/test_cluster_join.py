@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from esnode.runtime.state_dir import StateDirectory
+from esnode.base.state_dir import StateDirectory
 from tests.support.fakes.agent_api import FakeAgent, fake_agent, joined_answer
-from tests.support.harness.cluster_machines import Machine, found, new_machine, token_of
+from tests.support.harness.cluster.cluster_machines import Machine, found, new_machine, token_of
 
 
 @pytest.fixture

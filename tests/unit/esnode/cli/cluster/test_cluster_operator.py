@@ -24,7 +24,7 @@ from cluster.identity.operator_records import (
 )
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import FakeAgent, fake_agent, of_cluster
-from tests.support.harness.cluster_machines import Machine, new_machine
+from tests.support.harness.cluster.cluster_machines import Machine, new_machine
 
 OLD, NEW = "aaaaaa00" + "1" * 24, "aaaaaa99" + "2" * 24
 GONE = node("gpu-09", state="failed", id="bbbbbb00" + "3" * 24)

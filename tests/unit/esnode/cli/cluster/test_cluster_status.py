@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.builders.cluster_documents import node, rack, small_cluster, status_document
 from tests.support.fakes.agent_api import NO_CLUSTER, FakeAgent, fake_agent
-from tests.support.harness.cluster_machines import Machine, new_machine
+from tests.support.harness.cluster.cluster_machines import Machine, new_machine
 
 HEALTHY = status_document(node("n01"), node("n02", rack="r02"))
 

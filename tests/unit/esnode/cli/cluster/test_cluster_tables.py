@@ -8,7 +8,7 @@ import pytest
 
 from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, summary, views, warnings
-from esnode.display.cluster_text import (
+from esnode.views.text.cluster_text import (
     Units,
     cell_text,
     colored,
@@ -18,9 +18,9 @@ from esnode.display.cluster_text import (
     short_duration,
     watts,
 )
-from esnode.display.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
-from esnode.display.filter import parse_filter
-from esnode.display.table import TableStyle, lay_out
+from esnode.views.text.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
+from esnode.views.text.filter import parse_filter
+from esnode.views.text.table import TableStyle, lay_out
 from tests.support.builders.cluster_documents import (
     UNKNOWN,
     node,

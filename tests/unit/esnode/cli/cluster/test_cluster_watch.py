@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from esnode.runtime.clock import monotonic_seconds
-from esnode.runtime.state_dir import StateDirectory
+from esnode.base.clock import monotonic_seconds
+from esnode.base.state_dir import StateDirectory
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import NO_CLUSTER, FakeAgent, fake_agent
-from tests.support.harness.agents import REPOSITORY, clean_environment
-from tests.support.harness.cluster_machines import Machine, new_machine
+from tests.support.harness.agent.agents import REPOSITORY, clean_environment
+from tests.support.harness.cluster.cluster_machines import Machine, new_machine
 
 HEALTHY = status_document(node("n01"), node("n02", rack="r02"))
 

@@ -5,7 +5,7 @@ Its first sentence calls that a gain only if fixed GPU limits would allow fewer.
 
 import pytest
 
-from esnode.cli.power._capacity_verdict import _growth
+from esnode.cli.power.capacity_verdict import _growth
 
 
 @pytest.mark.parametrize(

@@ -5,10 +5,10 @@ Their JSON output must keep its old keys beside the newer, clearer ones.
 
 from types import SimpleNamespace
 
-from esnode.cli.job.routing import _lost_nodes
+from esnode.cli.jobs.routing import _lost_nodes
 from esnode.cli.power.json_names import with_plainer_names
 from esnode.cli.power.recover_node import _outcome, _preview
-from esnode.sdk._membership.recovery import KnownNode
+from esnode.sdk.cluster.recovery import KnownNode
 
 
 def test_only_the_preview_of_a_replacement_announces_a_gap_in_enforcement():

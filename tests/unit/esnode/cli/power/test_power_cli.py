@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from cluster.identity.operator_records import OpaqueCommand, OperatorAdded
-from cluster.rack.ledger.commands import BudgetSet, GenesisCommand
+from cluster.power.ledger.commands import BudgetSet, GenesisCommand
 from tests.support.builders.power_documents import RACK, domain_document, founded, power_document
 from tests.support.fakes.agent_api import FakeAgent
-from tests.support.harness.cluster_machines import Machine
-from tests.support.harness.power_machines import (
+from tests.support.harness.cluster.cluster_machines import Machine
+from tests.support.harness.power.power_machines import (
     FILE,
     UNDER_BUDGET,
     domain_config_of,

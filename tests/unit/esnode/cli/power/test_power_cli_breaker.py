@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.harness.power_machines import (
+from tests.support.harness.power.power_machines import (
     domain_config_of,
     found,
     operators_machine,

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from cluster.rack.ledger.commands import JoinCommand, RetireCommand
-from cluster.rack.units import FIRST_EPOCH
+from cluster.power.ledger.commands import JoinCommand, RetireCommand
+from cluster.power.units import FIRST_EPOCH
 from tests.support.builders.cluster_documents import node, rack, status_document
 from tests.support.builders.power_documents import (
     RACK,
@@ -22,8 +22,8 @@ from tests.support.builders.power_documents import (
     power_document,
 )
 from tests.support.fakes.agent_api import NO_CLUSTER, FakeAgent
-from tests.support.harness.cluster_machines import Machine
-from tests.support.harness.power_machines import (
+from tests.support.harness.cluster.cluster_machines import Machine
+from tests.support.harness.power.power_machines import (
     UNDER_BUDGET,
     change_nodes,
     found,

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.builders.power_documents import power_document
-from tests.support.harness.power_machines import (
+from tests.support.harness.power.power_machines import (
     domain_config_of,
     found,
     operators_machine,

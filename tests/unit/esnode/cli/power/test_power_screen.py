@@ -10,13 +10,13 @@ from click.testing import CliRunner
 
 from esnode.cli.power.screen import render
 from esnode.cli.power.wizard import prompt_rack_spec
-from esnode.display.table import TableStyle
-from esnode.power._mode import NOT_SET
-from esnode.power.admin.errors import PowerCommandError
-from esnode.power.admin.explanation import explain
-from esnode.power.admin.gate_check import evaluate_gate
-from esnode.power.admin.genesis_file import RackSpec, SlotSpec
-from esnode.sdk._base.context import PowerContext
+from esnode.power.budgets.errors import PowerCommandError
+from esnode.power.budgets.explanation import explain
+from esnode.power.budgets.gate_check import evaluate_gate
+from esnode.power.budgets.genesis_file import RackSpec, SlotSpec
+from esnode.power.mode import NOT_SET
+from esnode.sdk.base.context import PowerContext
+from esnode.views.text.table import TableStyle
 from tests.support.builders.power_documents import (
     domain_document,
     founded,

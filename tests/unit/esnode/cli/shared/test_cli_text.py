@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from esnode.api.status import describe
+from esnode.agent.api.status import describe
 from esnode.cli import cli
 from esnode.cli.live import at_size
 from esnode.cli.shared.text import echo_colored
-from esnode.display.text import printable, table, wrapped
-from esnode.readings.snapshot import Snapshot
+from esnode.model.readings.snapshot import Snapshot
+from esnode.views.text.text import printable, table, wrapped
 from tests.support.fakes.agent_api import fake_agent
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from esnode.cli.shared.slot_advice import slot_hint
 from tests.support.fakes.agent_api import fake_agent, joined_answer
-from tests.support.harness.cluster_machines import Machine, found, new_machine, token_of
+from tests.support.harness.cluster.cluster_machines import Machine, found, new_machine, token_of
 
 FULL = [
     {"slot": "u01", "node_id": "a" * 32, "state": "silent"},

@@ -9,7 +9,7 @@ from esnode.cli.simulated.render import show_text
 from esnode.drivers.simulated.driver import SimulatedGpus
 from esnode.drivers.simulated.machine import Gpu, LimitSet
 from esnode.drivers.simulated.store import Store
-from tests.support.harness.simulated_world import happen
+from tests.support.harness.hardware.simulated_world import happen
 
 
 @pytest.fixture

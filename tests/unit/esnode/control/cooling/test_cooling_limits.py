@@ -8,11 +8,11 @@ import pytest
 
 from esnode.control.cooling.limits import ThermalLimits
 from esnode.control.cooling.policy import SavedGpuThermalState
-from esnode.power.controller import PowerController
-from esnode.power.dependencies import NodePowerSettings, PowerDependencies
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter import Journal, PowerSetter
 from esnode.power.gate import PowerGate
+from esnode.power.node.controller import PowerController
+from esnode.power.node.dependencies import NodePowerSettings, PowerDependencies
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.report.audit import PowerAudit

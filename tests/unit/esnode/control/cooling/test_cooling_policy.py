@@ -3,7 +3,7 @@
 import pytest
 
 from esnode.control.cooling.policy import ThermalDecision, ThermalPolicy
-from esnode.readings.thermal_severity import ThermalLevel, ThermalSample, worst_of
+from esnode.model.readings.thermal_severity import ThermalLevel, ThermalSample, worst_of
 
 GPU = "GPU-a"
 

@@ -16,7 +16,7 @@ from esnode.control.guardrails.state_store import (
     encode_guardrail_state,
 )
 from esnode.control.guardrails.types import Execute, Mode, Skip
-from esnode.workloads._process.protected_processes import ProcessAttributes, protection_reason
+from esnode.jobs.process.protected_processes import ProcessAttributes, protection_reason
 from tests.support.builders.action_cases import COOLING, REAPING, proposal, rules, ticket_of
 
 LEASE = Lease(

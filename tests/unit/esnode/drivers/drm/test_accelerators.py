@@ -10,7 +10,7 @@ from esnode.telemetry.collectors.base import CollectUnavailable
 from esnode.telemetry.collectors.gpu import GpuCollector
 from tests.support.builders.drm_trees import write_amd, write_xe
 from tests.support.builders.host_trees import write_tree
-from tests.support.harness.amd_drivers import driver_of
+from tests.support.harness.hardware.amd_drivers import driver_of
 
 
 def plug(root, address, driver, kind, pci_id):

@@ -10,7 +10,7 @@ import pytest
 from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.drm import Amd, DrmDriver, Intel
 from esnode.drivers.limits.gpu import GpuLimits
-from esnode.readings.host import Absence
+from esnode.model.readings.host import Absence
 from tests.support.builders.host_trees import write_tree
 
 DEVICE = "sys/class/drm/card1/device"

@@ -14,10 +14,10 @@ from esnode.drivers.drm.amd_metrics import parse_metrics
 from esnode.drivers.drm.driver import ASLEEP
 from esnode.drivers.files import Unreadable, explain_error, read_text
 from esnode.drivers.limits import GpuLimits
-from esnode.readings.gpu import GpuProcess, GpuReading
+from esnode.model.readings.gpu import GpuProcess, GpuReading
 from tests.support.builders.drm_trees import MIB, metrics_1_3, metrics_1_5, write_amd
 from tests.support.builders.host_trees import write_tree
-from tests.support.harness.amd_drivers import driver_of, read
+from tests.support.harness.hardware.amd_drivers import driver_of, read
 
 
 def reasons(reading: GpuReading) -> dict[str, str]:

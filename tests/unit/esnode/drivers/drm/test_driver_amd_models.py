@@ -11,14 +11,14 @@ from esnode.drivers.drm import Amd, DrmDriver
 from esnode.drivers.drm.amd_metrics import parse_metrics
 from esnode.drivers.files import explain_error, read_text
 from esnode.drivers.limits import GpuLimits
+from esnode.model.readings.snapshot import Snapshot
+from esnode.model.readings.thermal_severity import ThermalLevel, thermal_sample, worst_of
 from esnode.power.measure.snapshot_loads import gpus_without_limit
-from esnode.readings.snapshot import Snapshot
-from esnode.readings.thermal_severity import ThermalLevel, thermal_sample, worst_of
 from esnode.telemetry.derive.gpu import GpuDeriver, total_draw_watts
 from tests.support.builders.drm_trees import metrics_1_3, write_amd
 from tests.support.builders.host_trees import write_tree
 from tests.support.builders.samples import gpus_at
-from tests.support.harness.amd_drivers import driver_of, read
+from tests.support.harness.hardware.amd_drivers import driver_of, read
 
 
 def test_a_reset_never_changes_a_cards_identity(tmp_path):

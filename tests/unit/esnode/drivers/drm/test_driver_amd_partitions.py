@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.drm import Amd, DrmDriver
-from esnode.readings.gpu import GpuProcess
+from esnode.model.readings.gpu import GpuProcess
 from tests.support.builders.drm_trees import MIB, split_amd, write_amd
 from tests.support.builders.host_trees import write_tree
 

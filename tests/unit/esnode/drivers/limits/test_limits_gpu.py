@@ -9,6 +9,9 @@ import pytest
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.limits import GpuLimits
 from esnode.drivers.nvml import NvmlDriver, slow_fields
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, Limit, LimitRange
 from esnode.power.enforce.setter import (
     Journal,
     LimitsSet,
@@ -17,12 +20,9 @@ from esnode.power.enforce.setter import (
     RangesListed,
     SetLimits,
 )
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, Limit, LimitRange
 from tests.support.fakes import nvml_gpu
 from tests.support.fakes.nvml import StandInNvml, install
-from tests.support.harness.gpu_benches import NVIDIA_BENCHES, GpuBench
+from tests.support.harness.hardware.gpu_back_ends import NVIDIA_BENCHES, GpuBench
 
 
 @pytest.fixture(params=[pytest.param(name, id=name) for name in NVIDIA_BENCHES])

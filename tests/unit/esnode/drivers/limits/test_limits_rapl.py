@@ -14,8 +14,8 @@ from esnode.drivers.files import (
     write_text,
 )
 from esnode.drivers.limits import RaplLimits
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 from tests.support.builders.host_trees import write_tree
 
 ZONE = "intel-rapl:0"

@@ -8,8 +8,8 @@ import pytest
 
 from esnode.drivers.nvml import NvmlDriver, slow_fields
 from esnode.drivers.nvml.fields import REPROBE_READS
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.thermal_severity import thermal_sample
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.thermal_severity import thermal_sample
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import MIB, NOT_SUPPORTED, StandInGpu, make_gpus
 

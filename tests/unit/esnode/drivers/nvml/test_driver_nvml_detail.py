@@ -9,7 +9,7 @@ import pytest
 
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.mig import profile_name
-from esnode.readings.gpu_detail import GpuDetail, PcieErrors
+from esnode.model.readings.gpu_detail import GpuDetail, PcieErrors
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_detail import CRC, RECEIVE_KIB, TRANSMIT_KIB, add_links
 from tests.support.fakes.nvml_gpu import MIB, MigDevice, StandInGpu, make_gpus

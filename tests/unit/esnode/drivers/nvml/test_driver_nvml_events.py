@@ -9,7 +9,7 @@ import pytest
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable
 from esnode.drivers.nvml import NvmlDriver
-from esnode.readings.events import GpuEvent
+from esnode.model.readings.events import GpuEvent
 from tests.support.fakes import nvml_gpu
 from tests.support.fakes.nvml import StandInNvml, install
 

@@ -14,8 +14,8 @@ from esnode.drivers.base import DeviceFault, DriverUnavailable
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.driver import REOPEN_SECONDS
-from esnode.readings._busy_driver import RECOVERY_SECONDS
-from esnode.readings.gpu import GpuIdentity
+from esnode.model.readings.busy_driver import RECOVERY_SECONDS
+from esnode.model.readings.gpu import GpuIdentity
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import LOST, make_gpus
 

@@ -10,7 +10,7 @@ import pytest
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.activity import name_throttle_reasons
 from esnode.drivers.nvml.identity import is_power_usage_averaged
-from esnode.readings.gpu import EccCount, GpuIdentity, GpuProcess, GpuReading
+from esnode.model.readings.gpu import EccCount, GpuIdentity, GpuProcess, GpuReading
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import (
     MEMORY_UNKNOWN,

@@ -8,8 +8,8 @@ from time import perf_counter
 
 import pytest
 
-from esnode.drivers._call_stats import NVML_CALLS, OWN, CallStats
 from esnode.drivers.base import DeviceFault
+from esnode.drivers.call_stats import NVML_CALLS, OWN, CallStats
 from esnode.drivers.nvml import NvmlDriver, session
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from esnode.drivers._call_stats import NVML_CALLS, OWN
 from esnode.drivers.base import DeviceFault
+from esnode.drivers.call_stats import NVML_CALLS, OWN
 from esnode.drivers.nvml import NvmlDriver, session, slow_fields
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 

@@ -4,13 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode.base.inputs.errors import BadDocument
 from esnode.drivers.simulated.demand_traces import (
     DemandTrace,
     TraceColumn,
     read_demand_trace,
     write_demand_trace,
 )
-from esnode.inputs.errors import BadDocument
 
 HEADER = "seconds,n1:0:a,n1:1:a\n"
 

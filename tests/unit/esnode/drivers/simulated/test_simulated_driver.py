@@ -9,10 +9,10 @@ from esnode.drivers.simulated.driver import SimulatedGpus
 from esnode.drivers.simulated.machine import ChangeRefused, FaultInjected, InletSet, Rebooted
 from esnode.drivers.simulated.parts import PARTS, UnknownSpec
 from esnode.drivers.simulated.store import Store
-from esnode.readings.gpu import THROTTLE_REASONS, GpuReading
+from esnode.model.readings.gpu import THROTTLE_REASONS, GpuReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.chassis import ChassisCollector
-from tests.support.harness.simulated_world import World, happen
+from tests.support.harness.hardware.simulated_world import World, happen
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode.base.inputs.errors import BadValue
 from esnode.drivers.simulated.sensors import (
     REALISTIC,
     Fans,
@@ -15,7 +16,6 @@ from esnode.drivers.simulated.sensors import (
     SimulatedMeter,
     parse_sensors,
 )
-from esnode.inputs.errors import BadValue
 
 
 def step_response(text):

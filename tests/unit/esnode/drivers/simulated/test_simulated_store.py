@@ -21,7 +21,7 @@ from esnode.drivers.simulated.machine import (
 )
 from esnode.drivers.simulated.parts import UnknownSpec
 from esnode.drivers.simulated.store import NoMachine, Store, StoreFailed
-from tests.support.harness.simulated_world import World, happen
+from tests.support.harness.hardware.simulated_world import World, happen
 
 
 @pytest.fixture

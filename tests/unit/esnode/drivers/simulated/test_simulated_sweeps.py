@@ -4,11 +4,11 @@ import gzip
 
 import pytest
 
+from esnode.base.inputs.errors import BadDocument
 from esnode.drivers.simulated.changes import apply_event, create
 from esnode.drivers.simulated.machine import Created, LimitSet, Load, LoadSet, SweepSet
 from esnode.drivers.simulated.physics import advance, operate, performance_ratio
 from esnode.drivers.simulated.sweeps import points_of, read_sweeps
-from esnode.inputs.errors import BadDocument
 
 CSV = (
     b"dataset,network,batch_size,optimizer,power_limit,time_per_epoch,average_power\n"

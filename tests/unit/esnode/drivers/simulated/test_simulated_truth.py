@@ -5,7 +5,7 @@ import pytest
 
 from esnode.drivers.simulated.machine import LimitSet, Load, LoadSet
 from esnode.drivers.simulated.truth import PhysicalTruth, truth_at
-from tests.support.harness.simulated_world import World, happen
+from tests.support.harness.hardware.simulated_world import World, happen
 
 
 @pytest.fixture

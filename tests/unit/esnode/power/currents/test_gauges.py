@@ -9,13 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.base.structs import replace
-from cluster.rack.meter import MeterState
-from cluster.rack.model import NodeState
-from cluster.rack.wire import decode_node_state, encode_node_state
-from esnode.cli.power._currents import stated_current_lines
-from esnode.display.table import TableStyle
-from esnode.power._currents.gauges import match_pdus, metered_pdus
-from esnode.power.measure.external_meters._current_reports import (
+from cluster.power.meter import MeterState
+from cluster.status.model import NodeState
+from cluster.status.wire import decode_node_state, encode_node_state
+from esnode.cli.power.currents import stated_current_lines
+from esnode.power.currents.gauges import match_pdus, metered_pdus
+from esnode.power.measure.external_meters.current_reports import (
     CURRENTS_MAX,
     CurrentReport,
     Place,
@@ -23,6 +22,7 @@ from esnode.power.measure.external_meters._current_reports import (
     encode_currents,
 )
 from esnode.power.measure.external_meters.rack_total import RackNode
+from esnode.views.text.table import TableStyle
 from tests.support.builders.current_reports import meter_report
 from tests.unit.esnode.power.currents.test_mismatch import DELTA_60
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of

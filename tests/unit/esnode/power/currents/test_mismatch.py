@@ -12,16 +12,16 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
-from cluster.rack.model import NodeState
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
+from cluster.status.model import NodeState
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC, SimulatedMeter
-from esnode.power._currents.gauges import metered_pdus
-from esnode.power._currents.mismatch import MismatchMonitor
+from esnode.power.currents.gauges import metered_pdus
+from esnode.power.currents.mismatch import MismatchMonitor
 from esnode.power.measure.external_meters.rack_total import RackNode
-from simulations._phasors.currents import breaker_amperes
-from simulations._phasors.wiring import DELTA, WYE, Bank, Busway, Cord, Feed, Load, Site
+from simulations.phasors.currents import breaker_amperes
+from simulations.phasors.wiring import DELTA, WYE, Bank, Busway, Cord, Feed, Load, Site
 from tests.benchmarks import wiring_alarms
 from tests.support.builders.current_reports import meter_report
 from tests.support.builders.demand_traces import demand_file

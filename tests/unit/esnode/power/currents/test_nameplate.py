@@ -2,9 +2,9 @@
 
 import pytest
 
-from esnode.power._currents.nameplate import nameplate_conflicts
-from esnode.readings._currents import LINES, CircuitCurrent, MeterCurrents
-from simulations._phasors.wiring import DELTA, WYE
+from esnode.model.readings.currents import LINES, CircuitCurrent, MeterCurrents
+from esnode.power.currents.nameplate import nameplate_conflicts
+from simulations.phasors.wiring import DELTA, WYE
 from tests.support.builders.current_reports import meter_report
 from tests.unit.esnode.power.currents.test_gauges import pdus_of
 from tests.unit.esnode.power.currents.test_mismatch import DELTA_60

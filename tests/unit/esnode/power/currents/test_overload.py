@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from esnode.power._currents.gauges import CurrentRating, Gauge, MeteredPdu
-from esnode.power._currents.overload import OverloadMonitor
-from esnode.power._wiring.model import Circuit, CircuitKind
-from esnode.power._wiring.signed import SignedWiring
+from esnode.power.currents.gauges import CurrentRating, Gauge, MeteredPdu
+from esnode.power.currents.overload import OverloadMonitor
+from esnode.power.wiring.model import Circuit, CircuitKind
+from esnode.power.wiring.signed import SignedWiring
 
 RACK, BANK = "rack:r01", "bank:r01.1"
 CIRCUIT, OTHER = (Circuit(kind=CircuitKind.BANK, name=name) for name in "12")

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from esnode.power.measure.external_meters._current_reports import CurrentReporter, decode_currents
-from esnode.readings._currents import CircuitCurrent, MeterCurrents
+from esnode.model.readings.currents import CircuitCurrent, MeterCurrents
+from esnode.power.measure.external_meters.current_reports import CurrentReporter, decode_currents
 from tests.support.builders.current_reports import meter_report
 
 

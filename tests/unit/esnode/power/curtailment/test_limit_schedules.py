@@ -16,18 +16,18 @@ import tzdata
 
 from cluster.base.ids import NodeId, OperatorId
 from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
-from cluster.rack.limit_schedule import RackLimit, levels
+from cluster.power.limit_schedule import RackLimit, levels
+from esnode.base.times import utc_text
 from esnode.cli.power.limit_report import _is_provisional
-from esnode.display.limit_report import limit_page, render_limit_report
-from esnode.power._held_back import recent_limit_source
-from esnode.power.admin.errors import PowerCommandError
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.curtailment.occurrence import Occurrence, report_rack
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import divide_limit
+from esnode.power.node.held_back import recent_limit_source
 from esnode.power.report.status_limits import describe_limit
-from esnode.runtime.times import utc_text
+from esnode.views.text.limit_report import limit_page, render_limit_report
 from simulations.power.operator import SimulatedOperator
-from tests.support.harness.html_pages import read_page
+from tests.support.harness.views.html_pages import read_page
 
 
 def at(text):
@@ -292,7 +292,7 @@ def test_zone_names_work_on_a_python_without_its_own_zones(monkeypatch, tmp_path
         (host / "Europe").mkdir(parents=True)
         tokyo = Path(tzdata.__file__).parent / "zoneinfo/Asia/Tokyo"
         (host / "Europe/Berlin").write_bytes(tokyo.read_bytes())
-    monkeypatch.setattr("esnode.inputs.times._HOST_ZONES", str(host))
+    monkeypatch.setattr("esnode.base.inputs.times._HOST_ZONES", str(host))
     monkeypatch.delenv("PYTHONTZPATH", raising=False)
     zoneinfo.reset_tzpath(())
     zoneinfo.ZoneInfo.clear_cache()

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.enforcement_grade import SlotObservation, grade_enforcement
-from cluster.rack.ledger.state import NO_VERSION
+from cluster.power.enforcement_grade import SlotObservation, grade_enforcement
+from cluster.power.ledger.state import NO_VERSION
+from esnode.base.inputs.errors import BadValue
 from esnode.config.values import parse_pci_address
 from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.limits.rapl import RaplLimits
-from esnode.inputs.errors import BadValue
 from esnode.power.enforce.boot_records import check_gpu_count, was_capped_this_boot
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter import Journal, PowerSetter

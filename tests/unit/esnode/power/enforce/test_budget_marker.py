@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from cluster.base.ids import NodeId
-from esnode.power.enforce._budget_marker import BudgetMarker, MarkedBudget, marker_path
-from tests.support.harness.hosts import until
+from esnode.power.enforce.budget_marker import BudgetMarker, MarkedBudget, marker_path
+from tests.support.harness.cluster.hosts import until
 
 OLD, NEW = NodeId(b"o" * 16), NodeId(b"n" * 16)
 UNIT = {"HOME": "/var/lib/esnode", "STATE_DIRECTORY": "/var/lib/esnode:/var/lib/esnode-budget"}
@@ -112,7 +112,7 @@ async def test_marker_outlasts_the_agent_and_checking_creates_nothing(tmp_path):
 
 
 async def test_marker_that_is_deleted_under_a_budget_is_written_again(tmp_path, monkeypatch):
-    monkeypatch.setattr("esnode.power.enforce._budget_marker._POLL_SECONDS", 0.001)
+    monkeypatch.setattr("esnode.power.enforce.budget_marker._POLL_SECONDS", 0.001)
     path = tmp_path / "node.json"
     sightings = []
 

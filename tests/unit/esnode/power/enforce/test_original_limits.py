@@ -11,21 +11,21 @@ import trio
 from cluster.base.structs import replace
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.rapl import RaplLimits
-from esnode.power.admin.explanation import explain
-from esnode.power.capacity.uncapped_draw import UncappedDraws
+from esnode.power.budgets.explanation import explain
 from esnode.power.enforce import original_store
 from esnode.power.enforce.boot_records import record_budget_limits
 from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.enforce.setter import PowerSetter
+from esnode.power.forecast.uncapped_draw import UncappedDraws
 from esnode.power.gate import PowerGate, gate_document
-from esnode.power.limit_manager import LimitManager
 from esnode.power.measure.compliance import ComplianceMonitor
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.supply import Efficiency
+from esnode.power.node.limit_manager import LimitManager
+from esnode.power.node.view import _device_facts
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.report.status import describe_devices
-from esnode.power.view import _device_facts
 from tests.support.fakes.inline_calls import InlineCalls, InlineCapWriter
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 

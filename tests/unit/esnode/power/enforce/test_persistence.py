@@ -9,8 +9,8 @@ import trio
 
 from esnode.drivers.limits.gpu import GpuLimits
 from esnode.drivers.nvml import NvmlDriver
-from esnode.power.enforce._persistence import PersistenceKeeper
 from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.persistence import PersistenceKeeper
 from esnode.power.enforce.setter import Journal, PowerSetter
 from esnode.power.enforce.setter.messages import (
     decode_reply,

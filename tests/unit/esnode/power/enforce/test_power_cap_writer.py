@@ -7,20 +7,20 @@ from pathlib import Path
 import pytest
 import trio
 
-from cluster.rack.actuator import HardwareRefused
+from cluster.power.actuator import HardwareRefused
+from esnode.base.clock import boottime_seconds
+from esnode.model.codes import ReasonCode
+from esnode.model.readings.busy_driver import RECOVERY_SECONDS
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import UNLISTED, LimitRange
 from esnode.power.enforce.cap_writer import APPLY_SECONDS_MIN, RECENT_NOTICES_MAX, CapWriter
 from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.enforce.setter import Journal, LimitsRead, ListRanges, PowerSetter, RangesListed
 from esnode.power.enforce.setter.remote import SetterUnavailable
 from esnode.power.measure.supply import Efficiency
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings._busy_driver import RECOVERY_SECONDS
-from esnode.readings.codes import ReasonCode
-from esnode.readings.host import Absence
-from esnode.readings.limits import UNLISTED, LimitRange
-from esnode.runtime.clock import boottime_seconds
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
-from tests.support.harness.actuator_bench import SETTLE, poll_until, settled, writes
+from tests.support.harness.power.actuator_bench import SETTLE, poll_until, settled, writes
 
 
 def test_lower_cap_supersedes_an_unapplied_write() -> None:

@@ -6,9 +6,9 @@ import random
 
 import pytest
 
+from esnode.model.readings.snapshot import NodePower, PowerState
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
-from esnode.readings.snapshot import NodePower, PowerState
 
 HIGHEST_WATTS = 9000
 

@@ -5,8 +5,8 @@ It uses the newest reading, ignores short dips, and signals when a load starts o
 
 import pytest
 
+from esnode.model.readings.limits import EnforcedLimit
 from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
-from esnode.readings.limits import EnforcedLimit
 
 
 def record_reading(

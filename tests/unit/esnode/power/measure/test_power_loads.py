@@ -8,6 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from esnode.drivers.drm import Amd, DrmDriver
+from esnode.model.readings.clock_causes import slowest_gpu
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import PowerState, RaplZoneState
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import (
     _gpu_load,
@@ -19,10 +23,6 @@ from esnode.power.measure.supply import Efficiency
 from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.readings._clock_causes import slowest_gpu
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import PowerState, RaplZoneState
 from tests.support.builders.drm_trees import write_amd
 from tests.support.builders.load_snapshots import snapshot
 

@@ -9,10 +9,10 @@ import pytest
 
 from cluster.base.ids import NodeId
 from esnode.drivers.simulated.sensors import REALISTIC, SimulatedMeter
-from esnode.power.measure._rack_sample import RackMember, RackSample
-from esnode.power.measure._rack_share import RackShare
-from esnode.power.measure.node_estimate._likelihood import SLOPE
-from esnode.readings.snapshot import NodePower
+from esnode.model.readings.snapshot import NodePower
+from esnode.power.measure.node_estimate.likelihood import SLOPE
+from esnode.power.measure.rack_sample import RackMember, RackSample
+from esnode.power.measure.rack_share import RackShare
 
 IDLE_WATTS, BUSY_WATTS, REST_WATTS, EFFICIENCY_RATIO = 560, 5360, 2400, 0.92
 LOADED_AT = {NodeId(b"a" * 16): 200, NodeId(b"b" * 16): 204}

@@ -4,10 +4,10 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.drivers.limits.rapl import RaplLimits
-from esnode.power._unmet.node import NodeEvidence, check_node, first_fault
-from esnode.power._unmet.rack import RackFacts, RackNodeFacts, unmet_conditions
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.power.unmet.node import NodeEvidence, check_node, first_fault
+from esnode.power.unmet.rack import RackFacts, RackNodeFacts, unmet_conditions
 
 GPUS_RESERVE_WATTS = 800
 

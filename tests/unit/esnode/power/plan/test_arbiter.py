@@ -4,8 +4,8 @@ raises the limit.
 
 import pytest
 
+from esnode.model.readings.limits import LimitRange
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
-from esnode.readings.limits import LimitRange
 
 RANGE = LimitRange(
     device="gpu0", kind="gpu", minimum_watts=200, maximum_watts=700, default_watts=700

@@ -6,8 +6,8 @@ that needs watts for bursts.
 
 import pytest
 
-from esnode.power.plan._policy import CapPolicy
-from tests.support.harness.demand_racks import rack_of
+from esnode.power.plan.policy import CapPolicy
+from tests.support.harness.power.demand_racks import rack_of
 
 
 @pytest.fixture

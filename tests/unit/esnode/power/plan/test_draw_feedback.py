@@ -3,10 +3,10 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.measure._rack_share import NodeLine
+from esnode.model.readings.limits import LimitRange
+from esnode.model.readings.snapshot import PowerState
+from esnode.power.measure.rack_share import NodeLine
 from esnode.power.measure.snapshot_loads import device_loads
-from esnode.readings.limits import LimitRange
-from esnode.readings.snapshot import PowerState
 from tests.support.builders.metered_server import (
     LIMIT_WATTS,
     NAMES,

@@ -2,9 +2,9 @@
 
 import random
 
+from esnode.model.readings.limits import LimitRange
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.plan.split import NodePart, split_equally
-from esnode.readings.limits import LimitRange
 
 CHASSIS = Chassis(rest_watts=500, efficiency=Efficiency(points=((0, 1.0),)))
 

@@ -1,3 +1,4 @@
+from esnode.model.readings.limits import EnforcedLimit
 from esnode.power.plan.external_writers import (
     ExternallyLowered,
     ExternallyRaised,
@@ -5,7 +6,6 @@ from esnode.power.plan.external_writers import (
     LimitContested,
     LimitReset,
 )
-from esnode.readings.limits import EnforcedLimit
 
 
 def found(enforced: int | None, requested: int | None = None) -> list[EnforcedLimit]:

@@ -7,9 +7,9 @@ import random
 
 import pytest
 
-from esnode.power.measure.demand._gang_balance import GangBalance
-from esnode.power.measure.demand._gpu_uses import GpuUse
-from esnode.readings.limits import LimitRange
+from esnode.model.readings.limits import LimitRange
+from esnode.power.measure.demand.gang_balance import GangBalance
+from esnode.power.measure.demand.gpu_uses import GpuUse
 
 GPUS = [f"gpu{index}" for index in range(8)]
 

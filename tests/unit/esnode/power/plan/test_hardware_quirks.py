@@ -5,13 +5,13 @@ These must not distort the watts that the node asks for, nor its lowest possible
 
 import pytest
 
-from esnode.power.capacity.demand import GpuSample
+from esnode.model.readings.clock_causes import clock_cause, is_power_throttled
+from esnode.model.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import GpuState, Snapshot
+from esnode.power.forecast.demand import GpuSample
 from esnode.power.measure.snapshot_loads import device_loads
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings._clock_causes import clock_cause, is_power_throttled
-from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import GpuState, Snapshot
 
 PROCESS = GpuProcess(pid=100, kind="compute", name="python", memory_used_bytes=None)
 

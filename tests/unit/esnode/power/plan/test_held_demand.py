@@ -7,14 +7,14 @@ equally fast.
 import pytest
 
 from cluster.base.structs import replace
+from esnode.model.readings.clock_causes import slowest_gpu
+from esnode.model.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import GpuJob, GpuJobs, GpuState, Snapshot
 from esnode.power.measure.demand.serving_reserve import ReserveRequest
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.power.plan.split import split
-from esnode.readings._clock_causes import slowest_gpu
-from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState, Snapshot
 
 GPUS = ("g0", "g1", "g2", "g3")
 EQUAL_WATTS, IDLE_WATTS = 380, 125

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from esnode.model.readings.limits import LimitRange
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.power.plan.split import NodePart
-from esnode.readings.limits import LimitRange
 
 
 @pytest.mark.parametrize(("demand_watts", "wants_all"), [(700, True), (200, False)])

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from esnode.model.readings.limits import EnforcedLimit
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.readings.limits import EnforcedLimit
 from tests.support.builders.load_snapshots import snapshot
 from tests.support.fakes.limited_machines import EXACT, Machine, limits_of
-from tests.support.harness.setter_bench import SetterBench, at
+from tests.support.harness.power.setter_bench import SetterBench, at
 
 
 def idle_for(devices: PowerDevices, seconds: int) -> None:

@@ -5,15 +5,15 @@ That also holds while their limits are being changed.
 
 import pytest
 
-from esnode.power.plan.arbiter import ClaimSource, LimitClaim
-from esnode.power.plan.device_limits import PowerDevices
-from esnode.power.plan.external_writers import ExternallyRaised, LimitContested
-from esnode.readings.limits import (
+from esnode.model.readings.limits import (
     EnforcedLimit,
     Limit,
     LimitRefused,
     LimitWritten,
 )
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.external_writers import ExternallyRaised, LimitContested
 from tests.support.fakes.limited_machines import (
     BUSY,
     EXACT,

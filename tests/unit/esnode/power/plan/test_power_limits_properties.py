@@ -6,10 +6,7 @@ from dataclasses import dataclass, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.power.measure.device_draws import DeviceLoad
-from esnode.power.measure.supply import Efficiency
-from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings.limits import (
+from esnode.model.readings.limits import (
     EnforcedLimit,
     Limit,
     LimitOutcome,
@@ -17,6 +14,9 @@ from esnode.readings.limits import (
     LimitRefused,
     LimitWritten,
 )
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
 from tests.support.examples import examples
 
 SETTLE_SECONDS = 2.0

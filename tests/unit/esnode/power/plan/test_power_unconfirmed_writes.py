@@ -5,8 +5,8 @@ The agent must still know whether it set that limit itself, and from which time 
 
 import pytest
 
+from esnode.model.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
 from esnode.power.plan.external_writers import ExternallyLowered
-from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
 from tests.support.fakes.limited_machines import BUSY, IDLE, Machine
 
 

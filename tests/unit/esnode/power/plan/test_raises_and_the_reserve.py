@@ -9,12 +9,12 @@ import random
 import pytest
 
 from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from esnode.power.measure.snapshot_loads import device_loads
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.draw_feedback import NodeDrawTracker
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 
 NAMES = [f"gpu{index}" for index in range(8)]
 LIMIT_WATTS = 330

@@ -1,8 +1,8 @@
 import pytest
 
+from esnode.model.readings.limits import Kind, Limit, LimitRange
 from esnode.power.measure.supply import BadCurve, Chassis, Efficiency
 from esnode.power.plan.split import NodePart, bound_watts, floor_watts, maximum_watts, split
-from esnode.readings.limits import Kind, Limit, LimitRange
 
 CHASSIS = Chassis(rest_watts=1000, efficiency=Efficiency(points=((0, 0.8),)))
 """A server whose power supply is always 80% efficient, so that the figures below are

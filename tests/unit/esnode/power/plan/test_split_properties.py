@@ -6,6 +6,7 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from esnode.model.readings.limits import Limit, LimitRange
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.plan.split import (
     DEADBAND_RATIO,
@@ -15,7 +16,6 @@ from esnode.power.plan.split import (
     maximum_watts,
     split,
 )
-from esnode.readings.limits import Limit, LimitRange
 from tests.support.builders.strategies import optional
 from tests.support.examples import examples
 

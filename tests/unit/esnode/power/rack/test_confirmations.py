@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.rack._confirmed import highest_budget_watts
-from cluster.rack.units import BudgetVersion
-from esnode.power.rack._confirmations import ConfirmationStore
+from cluster.power.confirmed import highest_budget_watts
+from cluster.power.units import BudgetVersion
+from esnode.power.rack.confirmations import ConfirmationStore
 from tests.support.builders.power_documents import Log, founded
 
 VERSIONS = [

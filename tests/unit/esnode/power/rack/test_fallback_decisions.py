@@ -9,13 +9,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.rack._feeds import FeedReading
-from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.ledger._portions import NO_PORTIONS
-from cluster.rack.ledger.layout import Layout
-from cluster.rack.units import SHARES_TOTAL
-from esnode.power.rack import _fallbacks
-from esnode.power.rack._fallbacks import Fallbacks, Member
+from cluster.power.feeds import FeedReading
+from cluster.power.ledger.fallback import Fallback
+from cluster.power.ledger.layout import Layout
+from cluster.power.ledger.portions import NO_PORTIONS
+from cluster.power.units import SHARES_TOTAL
+from esnode.power.rack import fallbacks as _fallbacks
+from esnode.power.rack.fallbacks import Fallbacks, Member
 
 RACK, BANK = "rack:r01", "bank:r01.1"
 STRICT = Fallback(8000, ("a", "b"))

@@ -7,14 +7,14 @@ from structlog.testing import capture_logs
 
 from esnode.cli.power.screen import render
 from esnode.config.meters import parse_meters
-from esnode.display.table import TableStyle
 from esnode.drivers.meters.base import connection_error
+from esnode.model.readings.snapshot import NodePower, PowerState, Snapshot
 from esnode.power.rack.meter_service import MeterService
 from esnode.power.rack.rack_state import RackStateCache
-from esnode.readings.snapshot import NodePower, PowerState, Snapshot
+from esnode.views.text.table import TableStyle
 from tests.support.builders.meters import meter_status, table
 from tests.support.builders.power_documents import founded, power_document
-from tests.support.harness.meter_servers import poll_once
+from tests.support.harness.third_party.meter_servers import poll_once
 
 MODBUS = table("modbus", 1, registers="0:power:u16")
 

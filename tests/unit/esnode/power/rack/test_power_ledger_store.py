@@ -11,12 +11,12 @@ import trio
 from cluster.base.durable import RecordLog
 from cluster.base.files import node_folder
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.state import LedgerEntry, MemberAdded, Opened, Started
-from cluster.rack.ledger.state_wire import encode_entry
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
+from cluster.power.ledger.state import LedgerEntry, MemberAdded, Opened, Started
+from cluster.power.ledger.state_wire import encode_entry
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
 from esnode.power.rack import ledger_store as logs_module
 from esnode.power.rack.ledger_store import KIND, MARK, LedgerStore, LedgerUnusable, LoadedLedgers
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
 
 OWN, OTHER = NodeId(bytes(range(16))), NodeId(bytes(range(1, 17)))
 RACK, FEED = PowerDomainId("rack:r01"), PowerDomainId("feed/a")

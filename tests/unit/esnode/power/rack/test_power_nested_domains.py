@@ -5,20 +5,20 @@ from typing import Any
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.layout import Layout
-from cluster.rack.ledger.messages import decode_message, encode_message
-from cluster.rack.ledger.rack_report import NodeLoad, RackReport, ReportedNode
-from cluster.rack.meter import MeteredDraw, MeterReport, MeterState
-from cluster.rack.model import NodeState
-from cluster.rack.rows import AccountReport, PowerDemand
-from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
-from cluster.rack.wire import decode_meters, decode_node_state, encode_meters, encode_node_state
-from esnode.cli.job.explain import power_cap_line
-from esnode.federation.status_domains import binding_budget_watts
+from cluster.power.ledger.layout import Layout
+from cluster.power.ledger.messages import decode_message, encode_message
+from cluster.power.ledger.rack_report import NodeLoad, RackReport, ReportedNode
+from cluster.power.meter import MeteredDraw, MeterReport, MeterState
+from cluster.power.rows import AccountReport, PowerDemand
+from cluster.power.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
+from cluster.status.model import NodeState
+from cluster.status.wire import decode_meters, decode_node_state, encode_meters, encode_node_state
+from esnode.cli.jobs.explain import power_cap_line
+from esnode.federation.status.domains import binding_budget_watts
 from esnode.power.measure.external_meters.poller import MeterPoller
 from esnode.power.rack.domain_draw import rack_reading
 from esnode.power.rack.rack_state import RackStateCache
-from esnode.sdk._forecast.capacity import part_of_domains
+from esnode.sdk.forecast.capacity import part_of_domains
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)

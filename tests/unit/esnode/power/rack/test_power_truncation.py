@@ -5,12 +5,12 @@ dropped.
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.gossip.outbox import OPAQUE_BYTES_MAX
-from cluster.rack.ledger.messages import AccountUpdate, decode_message
-from cluster.rack.meter import MeterReport
-from cluster.rack.model import FLAGS_MAX, GPUS_MAX, GpuDigest, NodeState
-from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
-from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
-from cluster.rack.wire import STATE_BYTES_MAX, decode_node_state, encode_node_state
+from cluster.power.ledger.messages import AccountUpdate, decode_message
+from cluster.power.meter import MeterReport
+from cluster.power.rows import AccountReport, Credit, PendingTransfer, PowerDemand
+from cluster.power.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
+from cluster.status.model import FLAGS_MAX, GPUS_MAX, GpuDigest, NodeState
+from cluster.status.wire import STATE_BYTES_MAX, decode_node_state, encode_node_state
 from esnode.power.rack.truncation import fit_message, fit_state
 from tests.support.builders.current_reports import meter_report
 

@@ -2,9 +2,9 @@
 budget.
 """
 
-from esnode.display._power_cause import cause_text
-from esnode.power._mode import Budget, NodeFacts, governed_fault
-from esnode.power.report._cause import cause_in
+from esnode.power.mode import Budget, NodeFacts, governed_fault
+from esnode.power.report.cause import cause_in
+from esnode.views.text.power_cause import cause_text
 
 
 def domain_with(reason):

@@ -8,13 +8,13 @@ import pytest
 
 from esnode.cli.cluster.screen import _domains
 from esnode.cli.power.screen import render
-from esnode.console.screens._draw import with_current_draw
-from esnode.console.screens.common import node_draw
-from esnode.console.screens.site import _COLUMNS
-from esnode.display.site_tree import _cells
-from esnode.display.table import TableStyle, lay_out
-from esnode.federation.status_domains import domain_summary
-from esnode.power.admin.explanation import explain
+from esnode.federation.status.domains import domain_summary
+from esnode.power.budgets.explanation import explain
+from esnode.views.console.screens.common import node_draw
+from esnode.views.console.screens.draw import with_current_draw
+from esnode.views.console.screens.site import _COLUMNS
+from esnode.views.text.site_tree import _cells
+from esnode.views.text.table import TableStyle, lay_out
 from tests.support.builders.rack_documents import KNOWN, A, document, peer
 
 

@@ -4,10 +4,10 @@ The status divides it into watts that jobs could use, and watts that are set asi
 unreachable node.
 """
 
-from cluster.rack.rows import AccountReport, PowerDemand
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
-from esnode.console.screens.power import _headroom_facts
+from cluster.power.rows import AccountReport, PowerDemand
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
 from esnode.power.report.headroom import describe_headroom, unclaimed_watts
+from esnode.views.console.screens.power import _headroom_facts
 from tests.support.builders.cluster_known import node_id
 from tests.support.builders.power_documents import total_draw_of
 

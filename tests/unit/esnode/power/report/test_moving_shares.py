@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.rows import Credit
-from cluster.rack.units import BudgetVersion
+from cluster.power.rows import Credit
+from cluster.power.units import BudgetVersion
 from esnode.power.report.status import RowFact
 from tests.support.builders.rack_documents import (
     KNOWN,

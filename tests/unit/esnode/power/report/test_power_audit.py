@@ -11,7 +11,7 @@ import trio
 from esnode.power.gate import FILE, PowerGate, why_gate_closed
 from esnode.power.report import audit as audit_module
 from esnode.power.report.audit import PowerAudit, sync_gate_file
-from tests.support.harness.hosts import until
+from tests.support.harness.cluster.hosts import until
 
 
 def audit_in(folder: Path) -> PowerAudit:

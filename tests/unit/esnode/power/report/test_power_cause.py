@@ -6,11 +6,11 @@ It does not blame a node for other slowdowns.
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack._unmet import NodeChecks
-from cluster.rack._work import NamedJob, WorkDigest
-from esnode._web.headline import rack_headline, work_of
-from esnode.display._verdict import work_lines
+from cluster.status.unmet import NodeChecks
+from cluster.status.work import NamedJob, WorkDigest
 from esnode.power.report.status import RowFact
+from esnode.views.text.verdict import work_lines
+from esnode.views.web.headline import rack_headline, work_of
 from tests.support.builders.rack_documents import KNOWN, RACK, A, B, domain_id, peer, row_of
 
 SLOW = WorkDigest(

@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import RetireCommand
-from cluster.rack.ledger.state import NO_VERSION
-from cluster.rack.rows import PendingTransfer
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
+from cluster.power.ledger.commands import RetireCommand
+from cluster.power.ledger.state import NO_VERSION
+from cluster.power.rows import PendingTransfer
+from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
 from esnode.power.measure.settling import ObservedSettleTime
-from esnode.power.report._domain.members import slots_of
-from esnode.power.report._draw import domain_draw
+from esnode.power.report.domain.members import slots_of
+from esnode.power.report.draw import domain_draw
 from esnode.power.report.status import SCHEMA, PowerStatus, RowFact
 from tests.support.builders.rack_documents import (
     CONFIG,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.base.ids import RackId
-from cluster.rack.model import NodeState
+from cluster.status.model import NodeState
 from esnode.power.report.status_remote import RemoteNodeReport, describe_remote_rack_power
 from tests.support.builders.rack_documents import CONFIG, RACK, A, B, row_of
 

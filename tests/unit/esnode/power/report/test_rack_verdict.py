@@ -4,15 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.base._members import MemberState
-from cluster.rack._work import NamedJob, WorkDigest
-from cluster.rack.model import RackBudgetSummary, RackState, Total
-from esnode._web.headline import rack_headline
+from cluster.base.members import MemberState
+from cluster.status.model import RackBudgetSummary, RackState, Total
+from cluster.status.work import NamedJob, WorkDigest
 from esnode.cli.cluster.screen import StatusOptions, render
-from esnode.display._verdict import power_text, verdict_lines, work_lines
-from esnode.display.table import TableStyle
-from esnode.federation.status import ReportedNodeState
-from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
+from esnode.federation.status.document import ReportedNodeState
+from esnode.power.report.rack_verdict import verdict_of_domain, work_of_nodes
+from esnode.views.text.table import TableStyle
+from esnode.views.text.verdict import power_text, verdict_lines, work_lines
+from esnode.views.web.headline import rack_headline
 from tests.support.builders.cluster_known import (
     R02,
     STATE,

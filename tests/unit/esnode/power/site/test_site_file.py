@@ -11,18 +11,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
-from cluster.rack.declarations import (
+from cluster.power.declarations import (
     Declaration,
     decode_declaration,
     encode_declaration,
     leaves_of,
 )
-from esnode.inputs.errors import BadDocument
-from esnode.power.admin.errors import PowerCommandError
+from esnode.base.inputs.errors import BadDocument
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.site.file import declared_racks, is_site_document, load_site, parse_site
 from esnode.power.site.names import domain_id_in_file, name_in_file
 from esnode.power.site.nesting import infer_parts
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agent.agents import REPOSITORY
 
 TEXT = """\
 [domains.site]

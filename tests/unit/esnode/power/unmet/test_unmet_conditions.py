@@ -9,23 +9,23 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.rack._unmet import (
+from cluster.status.model import NodeState, RackBudgetSummary, RackState
+from cluster.status.unmet import (
     NodeChecks,
     UnmetKind,
     decode_checks,
     decode_summaries,
     encode_checks,
 )
-from cluster.rack.model import NodeState, RackBudgetSummary, RackState
-from cluster.rack.wire import (
+from cluster.status.wire import (
     decode_node_state,
     decode_rack_state,
     encode_node_state,
     encode_rack_state,
 )
-from esnode.power._unmet.kinds import TRAITS
-from esnode.power._unmet.node import Finding, NodeEvidence, check_node, first_fault
-from esnode.power._unmet.rack import RackFacts, RackNodeFacts, summary_text, unmet_conditions
+from esnode.power.unmet.kinds import TRAITS
+from esnode.power.unmet.node import Finding, NodeEvidence, check_node, first_fault
+from esnode.power.unmet.rack import RackFacts, RackNodeFacts, summary_text, unmet_conditions
 
 K = UnmetKind
 UNBOUNDED, FORGETS = Finding(K.GPU_UNBOUNDED, "GPU 0: no limits"), Finding(K.FORGETS_BUDGET)

@@ -8,10 +8,10 @@ from decimal import Decimal
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power._wiring.busway import busway_of, busway_rating
-from esnode.power._wiring.loads import Load
-from esnode.power._wiring.model import LINES, PAIRS, Cords, Outlet, Wiring
-from esnode.power.admin.breakers import Breaker
+from esnode.power.budgets.breakers import Breaker
+from esnode.power.wiring.busway import busway_of, busway_rating
+from esnode.power.wiring.loads import Load
+from esnode.power.wiring.model import LINES, PAIRS, Cords, Outlet, Wiring
 
 NODE = Load(rack="r0", name="n1", names=("n1",), floor_watts=100)
 

@@ -11,21 +11,21 @@ from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.ledger._portions import Portion, Portions, decode_portions, encode_portions
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
-from esnode.inputs.errors import BadDocument
-from esnode.power._wiring.advice import _absent_names, rack_warnings
-from esnode.power._wiring.electrical import rack_rating
-from esnode.power._wiring.export import wiring_keys
-from esnode.power._wiring.hazards import probable_rack_mistakes
-from esnode.power._wiring.intent import decode_intent, encode_intents
-from esnode.power._wiring.model import NODE_CIRCUITS_MAX
-from esnode.power._wiring.record import decode_wiring, encode_wiring
-from esnode.power._wiring.wanted import Planned, PlannedSite
-from esnode.power.admin.breakers import read_breaker
-from esnode.power.admin.errors import PowerCommandError
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.layout import Layout
+from cluster.power.ledger.portions import Portion, Portions, decode_portions, encode_portions
+from esnode.base.inputs.errors import BadDocument
+from esnode.power.budgets.breakers import read_breaker
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.site.file import parse_site
+from esnode.power.wiring.advice import _absent_names, rack_warnings
+from esnode.power.wiring.electrical import rack_rating
+from esnode.power.wiring.export import wiring_keys
+from esnode.power.wiring.hazards import probable_rack_mistakes
+from esnode.power.wiring.intent import decode_intent, encode_intents
+from esnode.power.wiring.model import NODE_CIRCUITS_MAX
+from esnode.power.wiring.record import decode_wiring, encode_wiring
+from esnode.power.wiring.wanted import Planned, PlannedSite
 from tests.unit.esnode.power.wiring.test_wiring import budgets_of, rack_of, wiring_of
 
 DELTA_50 = "breaker = { amps = 50, volts = 208, phases = 3 }"

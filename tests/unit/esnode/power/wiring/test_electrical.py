@@ -8,9 +8,9 @@ from decimal import Decimal
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack.ledger._portions import NO_PORTION, WHOLE
-from esnode.power._wiring import electrical
-from esnode.power._wiring.model import (
+from cluster.power.ledger.portions import NO_PORTION, WHOLE
+from esnode.power.wiring import electrical
+from esnode.power.wiring.model import (
     LINES,
     PAIRS,
     Banks,

@@ -7,16 +7,16 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
-from esnode.power._wiring.advice import rack_warnings
-from esnode.power._wiring.busway import busway_of
-from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
-from esnode.power._wiring.coverage import coverage_text, reliance_text
-from esnode.power._wiring.signed import NO_WIRING, SignedBusway, SignedWiring
-from esnode.power.admin.errors import PowerCommandError
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.fallback import Fallback
+from cluster.power.ledger.layout import Layout
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.site.file import parse_site
+from esnode.power.wiring.advice import rack_warnings
+from esnode.power.wiring.busway import busway_of
+from esnode.power.wiring.conditions import WiredNode, WiringFacts, wiring_conditions
+from esnode.power.wiring.coverage import coverage_text, reliance_text
+from esnode.power.wiring.signed import NO_WIRING, SignedBusway, SignedWiring
 from tests.unit.esnode.power.wiring.test_cords import planned_site
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
 

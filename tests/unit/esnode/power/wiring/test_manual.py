@@ -7,10 +7,10 @@ import re
 
 import pytest
 
-from esnode.power._unmet.kinds import TRAITS, Effect
 from esnode.power.site.file import parse_site
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.manual import read_pages
+from esnode.power.unmet.kinds import TRAITS, Effect
+from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.harness.views.manual import read_pages
 
 PAGE = read_pages("operating/site-file.md", "reference/wiring.md")
 SITE_FILES = [text for text in re.findall(r"(?s)```toml\n(.*?)```", PAGE) if "[racks." in text]

@@ -17,17 +17,17 @@ from cluster.identity.limit_records import (
     decode_limit_command,
     encode_limit_command,
 )
-from cluster.rack._feeds import FeedReading, FeedWatch
-from cluster.rack.condition_wire import decode_conditions, encode_conditions
-from cluster.rack.conditions import Condition, ConditionKind
-from cluster.rack.ledger._fallback import Fallback, _lowest, decode_fallback, encode_fallback
-from esnode.power._wiring.busway import busway_of
-from esnode.power._wiring.ratings import Rating, raised_rating
-from esnode.power._wiring.second_feed import SecondFeed, permitted_rating
-from esnode.power.admin.errors import PowerCommandError
+from cluster.power.feeds import FeedReading, FeedWatch
+from cluster.power.ledger.fallback import Fallback, _lowest, decode_fallback, encode_fallback
+from cluster.status.condition_wire import decode_conditions, encode_conditions
+from cluster.status.conditions import Condition, ConditionKind
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.site.file import parse_site
-from esnode.sdk._power.fallback import not_raised
-from tests.support.harness.agents import REPOSITORY
+from esnode.power.wiring.busway import busway_of
+from esnode.power.wiring.ratings import Rating, raised_rating
+from esnode.power.wiring.second_feed import SecondFeed, permitted_rating
+from esnode.sdk.power.fallback import not_raised
+from tests.support.harness.agent.agents import REPOSITORY
 
 RACK = "[racks.r01]\nbreaker = { amps = 60, volts = 208, phases = 3 }\n"
 FEEDS = 'feeds = ["a", "b"]\n'

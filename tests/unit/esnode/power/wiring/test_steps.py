@@ -9,13 +9,13 @@ import pytest
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.ledger._portions import WHOLE, Portion, decode_portions
-from esnode.power._wiring.loads import Load
-from esnode.power._wiring.model import Circuit, CircuitKind, Wiring
-from esnode.power._wiring.steps import Present, ordered_steps, plan_circuit
-from esnode.power._wiring.wanted import WantedDomain
-from esnode.power.admin.errors import PowerCommandError
+from cluster.power.ledger.fallback import Fallback
+from cluster.power.ledger.portions import WHOLE, Portion, decode_portions
+from esnode.power.budgets.errors import PowerCommandError
+from esnode.power.wiring.loads import Load
+from esnode.power.wiring.model import Circuit, CircuitKind, Wiring
+from esnode.power.wiring.steps import Present, ordered_steps, plan_circuit
+from esnode.power.wiring.wanted import WantedDomain
 
 DOMAIN = "phase:r01.l1"
 L1 = Circuit(kind=CircuitKind.PHASE, name="l1")

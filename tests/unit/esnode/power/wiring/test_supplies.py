@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.rack._unmet import UnmetKind
+from cluster.status.unmet import UnmetKind
 from esnode.drivers.ipmi_supplies import missing_supplies, parse_supply_states
-from esnode.power._unmet.node import NodeEvidence, check_node, first_fault
-from esnode.power._wiring.electrical import rack_rating
-from esnode.power._wiring.supplies import derating_ratios, excess_failures
-from esnode.readings.power import IpmiReading, SupplyReading
+from esnode.model.readings.power import IpmiReading, SupplyReading
+from esnode.power.unmet.node import NodeEvidence, check_node, first_fault
+from esnode.power.wiring.electrical import rack_rating
+from esnode.power.wiring.supplies import derating_ratios, excess_failures
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
 
 BREAKER = "breaker = { amps = 32, volts = 400, phases = 3 }"

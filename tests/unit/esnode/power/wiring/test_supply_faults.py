@@ -5,9 +5,9 @@ import pytest
 
 from esnode.drivers.ipmi import ProcessOutcome
 from esnode.drivers.ipmi_supplies import SUPPLIES_COMMAND
-from esnode.power._wiring.supplies import excess_failures
-from esnode.power._wiring.supply_faults import SupplyFaults, latest_supply_faults
-from esnode.readings.snapshot import Snapshot
+from esnode.model.readings.snapshot import Snapshot
+from esnode.power.wiring.supplies import excess_failures
+from esnode.power.wiring.supply_faults import SupplyFaults, latest_supply_faults
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from tests.unit.esnode.power.wiring.test_supplies import BREAKER, FAILED, OK

@@ -10,19 +10,19 @@ import pytest
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
-from esnode.power._wiring.model import Circuit, CircuitKind, Wiring
-from esnode.power._wiring.ratings import Allowance, Rating
-from esnode.power._wiring.second_feed import (
+from cluster.power.ledger.commands import Slot
+from cluster.power.ledger.fallback import Fallback
+from cluster.power.ledger.layout import Layout
+from esnode.power.budgets.errors import PowerCommandError
+from esnode.power.wiring.model import Circuit, CircuitKind, Wiring
+from esnode.power.wiring.ratings import Allowance, Rating
+from esnode.power.wiring.second_feed import (
     SecondFeed,
     permitted_rating,
     read_rated_fallback,
     second_feed_of,
 )
-from esnode.power._wiring.wanted import Planned, PlannedSite
-from esnode.power.admin.errors import PowerCommandError
+from esnode.power.wiring.wanted import Planned, PlannedSite
 from tests.unit.esnode.power.wiring.test_busway_lines import SPREAD, breaker, plugged
 
 N1 = NodeId(b"1" * 16)

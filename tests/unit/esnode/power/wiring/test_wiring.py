@@ -14,23 +14,23 @@ from hypothesis import strategies as st
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX, Slot
-from cluster.rack.ledger.layout import Layout
-from cluster.rack.ledger.nesting import rack_of_slot
-from esnode.inputs.errors import BadDocument
-from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
-from esnode.power._wiring.domains import current_domain_id, slot_name_of
-from esnode.power._wiring.electrical import circuit_rating
-from esnode.power._wiring.export import wiring_keys
-from esnode.power._wiring.ids import rack_tag, rack_tag_in
-from esnode.power._wiring.model import Circuit, CircuitKind, Wiring
-from esnode.power._wiring.ratings import phase_rating, resolve_budget
-from esnode.power._wiring.record import decode_wiring, encode_wiring
-from esnode.power._wiring.signed import SignedWiring
-from esnode.power.admin.breakers import read_breaker
-from esnode.power.admin.errors import PowerCommandError
+from cluster.power.ledger.commands import NAME_CHARACTERS_MAX, Slot
+from cluster.power.ledger.layout import Layout
+from cluster.power.ledger.nesting import rack_of_slot
+from esnode.base.inputs.errors import BadDocument
+from esnode.power.budgets.breakers import read_breaker
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.site.file import parse_site
 from esnode.power.site.names import resolve_name
+from esnode.power.wiring.conditions import WiredNode, WiringFacts, wiring_conditions
+from esnode.power.wiring.domains import current_domain_id, slot_name_of
+from esnode.power.wiring.electrical import circuit_rating
+from esnode.power.wiring.export import wiring_keys
+from esnode.power.wiring.ids import rack_tag, rack_tag_in
+from esnode.power.wiring.model import Circuit, CircuitKind, Wiring
+from esnode.power.wiring.ratings import phase_rating, resolve_budget
+from esnode.power.wiring.record import decode_wiring, encode_wiring
+from esnode.power.wiring.signed import SignedWiring
 
 BREAKER = "breaker = { amps = 20, volts = 400, phases = 3 }"
 

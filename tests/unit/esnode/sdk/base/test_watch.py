@@ -4,8 +4,8 @@ take effect.
 
 import pytest
 
-from esnode.sdk._base.rollout import BudgetGoal, Rollout, SiteGoal, rollout
-from esnode.sdk._base.watch import Watch
+from esnode.sdk.base.rollout import BudgetGoal, Rollout, SiteGoal, rollout
+from esnode.sdk.base.watch import Watch
 
 HOLDS = Rollout(reason="", holds=True)
 SHADOW = Rollout(reason="", is_shadow=True)

@@ -6,12 +6,12 @@ It never suggests more than one feed could carry with all their limits at the lo
 import pytest
 
 from esnode.cli.power.capacity_screen import render_capacity
-from esnode.power._wiring.ratings import Rating
-from esnode.power.capacity._domain_part import NO_BURSTS, Setting
-from esnode.sdk._forecast.capacity_document import describe_capacity
-from esnode.sdk._forecast.capacity_feeds import compare_forms
-from esnode.sdk._forecast.demand import NodeReading
-from esnode.sdk._forecast.lost_feed import LostFeed, under_fallback
+from esnode.power.forecast.domain_part import NO_BURSTS, Setting
+from esnode.power.wiring.ratings import Rating
+from esnode.sdk.forecast.capacity_document import describe_capacity
+from esnode.sdk.forecast.capacity_feeds import compare_forms
+from esnode.sdk.forecast.demand import NodeReading
+from esnode.sdk.forecast.lost_feed import LostFeed, under_fallback
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 

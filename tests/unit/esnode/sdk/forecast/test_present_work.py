@@ -8,18 +8,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity import record
-from esnode.power.capacity._domain_part import Setting
-from esnode.power.capacity._forecast import forecast
-from esnode.power.capacity.demand import GpuSample
+from esnode.jobs.placement.rules.job_curve import job_curve
+from esnode.model.readings.snapshot import NodePower
+from esnode.model.routes.node import DEMAND
+from esnode.model.routes.power import NODE_POWER
+from esnode.power.budgets.inventory import InventoryNode
+from esnode.power.forecast import record
+from esnode.power.forecast.demand import GpuSample
+from esnode.power.forecast.domain_part import Setting
+from esnode.power.forecast.forecast import forecast
 from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstimator
-from esnode.readings._routes.node import DEMAND
-from esnode.readings._routes.power import NODE_POWER
-from esnode.readings.snapshot import NodePower
-from esnode.sdk._forecast import demand
-from esnode.sdk._forecast.present_work import present_work
-from esnode.workloads.scheduler._job_curve import job_curve
+from esnode.sdk.forecast import demand
+from esnode.sdk.forecast.present_work import present_work
 from tests.support.builders.capacity_nodes import layout
 from tests.support.builders.cluster_known import node_id
 

@@ -2,7 +2,7 @@
 while they apply.
 """
 
-from esnode.sdk._forecast.restrictions import restriction_warnings
+from esnode.sdk.forecast.restrictions import restriction_warnings
 
 
 def node(name, priority=1, held_by="budget"):

@@ -3,8 +3,8 @@
 import pytest
 
 from esnode.client import AgentUnreachable
-from esnode.sdk._forecast import capacity
-from esnode.sdk._forecast.capacity import DomainParts
+from esnode.sdk.forecast import capacity
+from esnode.sdk.forecast.capacity import DomainParts
 
 
 def unreachable(*_, **__):

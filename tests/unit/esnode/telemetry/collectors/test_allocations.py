@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.pod_resources import KubeletError, parse_pod_resources
-from esnode.readings.work import Allocation
+from esnode.model.readings.work import Allocation
 from esnode.telemetry.collectors.allocations import JobFilesCollector, KubeletCollector
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 from tests.support.builders.host_trees import write_tree

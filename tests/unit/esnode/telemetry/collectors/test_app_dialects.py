@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from esnode.readings.app import AppReading
+from esnode.model.readings.app import AppReading
 from esnode.telemetry.collectors.app import parse_exposition
 from esnode.telemetry.collectors.app_dialects import SERIES_MAX, is_of_interest, read_samples
 from esnode.telemetry.collectors.app_series import ScrapedSample

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from esnode.readings.app import AppReading
+from esnode.model.readings.app import AppReading
 from esnode.telemetry.collectors.app import parse_exposition
 from esnode.telemetry.collectors.app_dialects import KNOWN_NAMES, read_samples
 from esnode.telemetry.collectors.base import CollectFailed

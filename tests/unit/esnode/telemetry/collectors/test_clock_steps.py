@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from esnode.readings.hardware import ClockReading
+from esnode.model.readings.hardware import ClockReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.clock import ClockCollector, ClockDiscipline
 from esnode.telemetry.derive.clock import ClockDeriver

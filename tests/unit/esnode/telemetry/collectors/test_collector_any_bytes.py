@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from esnode.drivers.ipmi import ProcessOutcome, parse_dcmi, parse_sensors
 from esnode.drivers.pod_resources import KubeletError, parse_pod_resources
-from esnode.readings.host import Absence
+from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.allocations import JobFilesCollector
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.cgroups import CgroupCollector

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler
 
 import pytest
 
-from esnode.readings.app import AppReading, TokenCount, display_url
+from esnode.model.readings.app import AppReading, TokenCount, display_url
 from esnode.telemetry.collectors.app import AppCollector, AppTarget, parse_exposition
 from esnode.telemetry.collectors.base import CollectFailed
 from tests.support.fakes.metrics_servers import (

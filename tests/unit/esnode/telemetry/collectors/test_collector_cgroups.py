@@ -4,7 +4,7 @@ import os
 import shutil
 from pathlib import Path
 
-from esnode.readings.work import WorkReading
+from esnode.model.readings.work import WorkReading
 from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.root import HostRoot
 from tests.support.builders.host_trees import root_of, write_tree

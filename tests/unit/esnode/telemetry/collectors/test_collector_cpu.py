@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.readings.host import CPU_MODES, Absence, PressureReading, TemperatureReading
+from esnode.model.readings.host import CPU_MODES, Absence, PressureReading, TemperatureReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.cpu import CpuCollector, parse_loadavg, parse_pressure, parse_stat
 from esnode.telemetry.collectors.root import HostRoot

@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.readings.host import BlockDeviceReading
+from esnode.model.readings.host import BlockDeviceReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.disk import DiskCollector, is_whole_disk
 from esnode.telemetry.collectors.root import HostRoot

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.readings.host import FilesystemReading, Mount
+from esnode.model.readings.host import FilesystemReading, Mount
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.filesystem import FilesystemCollector, parse_mountinfo
 from esnode.telemetry.collectors.root import HostRoot

@@ -7,9 +7,9 @@ import pytest
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable
 from esnode.drivers.nvml import NvmlDriver
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, GpuReading
-from esnode.readings.host import Absence
-from esnode.readings.limits import EnforcedLimit
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, GpuReading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import EnforcedLimit
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.gpu import GpuCollector, keep_largest, select_visible
 from tests.support.fakes.nvml import StandInNvml, install

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, PcieErrorsReading
+from esnode.model.readings.hardware import HardwareReading, MemoryErrorsReading, PcieErrorsReading
 from esnode.telemetry.collectors.hardware import HardwareCollector
 from tests.support.builders.host_trees import FOLDER, root_of, write_chip, write_tree
 

@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.ipmi import ProcessOutcome
-from esnode.readings.power import DcmiPowerReading
+from esnode.model.readings.power import DcmiPowerReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from tests.support.harness.programs import dies, write_program

@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.readings.host import InterfaceReading
+from esnode.model.readings.host import InterfaceReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.network import (
     NetworkCollector,

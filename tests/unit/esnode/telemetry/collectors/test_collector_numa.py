@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.readings.host import NumaNodeReading
+from esnode.model.readings.host import NumaNodeReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.numa import NumaCollector, parse_cpu_list, parse_distances
 from esnode.telemetry.collectors.root import HostRoot

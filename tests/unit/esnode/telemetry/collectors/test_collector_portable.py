@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.readings.host import Mount
+from esnode.model.readings.host import Mount
 from esnode.telemetry.collectors import portable
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 from esnode.telemetry.collectors.cpu import CpuCollector

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from esnode.readings.hardware import RdmaPortReading, RdmaReading
+from esnode.model.readings.hardware import RdmaPortReading, RdmaReading
 from esnode.telemetry.collectors.rdma import RdmaCollector
 from tests.support.builders.host_trees import root_of, write_tree
 

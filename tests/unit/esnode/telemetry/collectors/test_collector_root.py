@@ -15,7 +15,7 @@ from esnode.drivers.files import (
     read_number,
     read_text,
 )
-from esnode.readings.host import Absence
+from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.root import HostRoot, read_section, require_sysfs
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.readings.system import SystemReading
+from esnode.model.readings.system import SystemReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.cpu_detail import parse_run_queues
 from esnode.telemetry.collectors.raid import parse_arrays

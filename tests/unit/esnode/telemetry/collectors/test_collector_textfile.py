@@ -9,10 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
-from esnode.metrics import METRICS
-from esnode.metrics.textfile import has_error
-from esnode.readings.snapshot import Snapshot
-from esnode.readings.textfile import TextfileFamily, TextfileReading
+from esnode.model.readings.snapshot import Snapshot
+from esnode.model.readings.textfile import TextfileFamily, TextfileReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.textfile import (
     FILE_BYTES_MAX,
@@ -21,6 +19,8 @@ from esnode.telemetry.collectors.textfile import (
     TextfileCollector,
     parse_text,
 )
+from esnode.telemetry.metrics import METRICS
+from esnode.telemetry.metrics.textfile import has_error
 from tests.support.builders.expositions import body_of, samples_of, series
 from tests.support.builders.host_trees import write_tree
 from tests.support.builders.snapshots import rich_view

@@ -5,7 +5,7 @@ Each generated token must still be counted only once.
 
 import pytest
 
-from esnode.readings.sample import Reading
+from esnode.model.readings.sample import Reading
 from esnode.telemetry.collectors.app import parse_exposition
 from esnode.telemetry.collectors.app_dialects import read_samples
 from esnode.telemetry.derive.app import AppDeriver

@@ -10,24 +10,24 @@ from typing import Any
 
 import pytest
 
-from esnode.api.status import describe
+from esnode.agent.api.status import describe
 from esnode.cli.status import render
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.simulated.machine import LOST, FaultInjected, LoadSet, MigSet
 from esnode.drivers.simulated.machine import Load as SimulatedLoad
-from esnode.metrics import served_metrics
-from esnode.readings.gpu_detail import GpuDetail, GpuLink
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import GpuState
+from esnode.model.readings.gpu_detail import GpuDetail, GpuLink
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import GpuState
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.gpu import GpuCollector
 from esnode.telemetry.collectors.gpu_detail import GpuDetailCollector
 from esnode.telemetry.derive.gpu import GpuDeriver
+from esnode.telemetry.metrics import served_metrics
 from tests.support.builders.expositions import Series, series, served
 from tests.support.builders.samples import bare_gpu, gpus_at, sample
 from tests.support.builders.snapshots import gpu_uuid, rich_snapshot, rich_view
 from tests.support.fakes.nvml import install
-from tests.support.harness.simulated_world import World, happen
+from tests.support.harness.hardware.simulated_world import World, happen
 
 UUID = gpu_uuid(0)
 

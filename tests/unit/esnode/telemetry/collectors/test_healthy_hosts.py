@@ -4,14 +4,14 @@ catches its fault.
 
 import pytest
 
-from esnode.readings.sample import Reading
+from esnode.model.readings.sample import Reading
 from esnode.telemetry.collectors.disk import DiskCollector
 from esnode.telemetry.collectors.memory import MemoryCollector
 from esnode.telemetry.collectors.network import NetworkCollector
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 from tests.support.builders.host_trees import root_of, write_tree
 from tests.support.builders.samples import sample
-from tests.support.harness.ticked_agent import TickedAgent
+from tests.support.harness.agent.ticked_agent import TickedAgent
 
 GIB = 1024**3
 IDLE = {

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from esnode.drivers.limits.gpu import GpuLimits
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.limits import EnforcedLimit
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.limits import EnforcedLimit
 from esnode.telemetry.collectors.gpu import GpuCollector
 
 GPU = GpuIdentity(uuid="a", index=0, name="Laptop GPU", vendor="nvidia")

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.ipmi import ProcessOutcome, ProcessUnavailable, parse_readings
-from esnode.readings.power import PowerReading, PowerSensorReading
-from esnode.readings.sample import Reading, Sample
+from esnode.model.readings.power import PowerReading, PowerSensorReading
+from esnode.model.readings.sample import Reading, Sample
 from esnode.telemetry.collectors.base import CollectUnavailable
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.collectors.ipmi_total import INTERVAL_SECONDS, IpmiTotalCollector

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, ProcessOwner
-from esnode.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import GpuJobs, GpuState
-from esnode.readings.work import Allocation, AllocationReading, WorkReading
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, ProcessOwner
+from esnode.model.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import GpuJobs, GpuState
+from esnode.model.readings.work import Allocation, AllocationReading, WorkReading
 from esnode.telemetry.derive.allocations import RETENTION_SECONDS, derive_gpu_jobs, find_gpu
 from tests.support.builders.samples import bare_gpu, sample
 

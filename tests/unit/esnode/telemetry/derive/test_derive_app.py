@@ -2,9 +2,9 @@
 
 import pytest
 
-from esnode.readings.app import AppReading, TokenCount
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import AppState
+from esnode.model.readings.app import AppReading, TokenCount
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import AppState
 from esnode.telemetry.derive.app import WINDOW_SECONDS, AppDeriver
 from esnode.telemetry.derive.power import EnergyPrice
 from tests.support.builders.samples import sample

@@ -2,9 +2,9 @@
 
 import pytest
 
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import PowerState, RaplZoneState, WorkState
-from esnode.readings.work import GroupReading, WorkReading
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import PowerState, RaplZoneState, WorkState
+from esnode.model.readings.work import GroupReading, WorkReading
 from esnode.telemetry.derive.work import CgroupDeriver
 from tests.support.builders.samples import cpu_at, sample
 

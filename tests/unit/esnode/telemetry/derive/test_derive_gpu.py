@@ -7,17 +7,17 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.metrics import MetricsView
-from esnode.readings._busy_driver import RECOVERY_SECONDS
-from esnode.readings.gpu import EccCount, GpuReading
-from esnode.readings.sample import Reading
-from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.model.readings.busy_driver import RECOVERY_SECONDS
+from esnode.model.readings.gpu import EccCount, GpuReading
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry.derive.gpu import (
     ECC_MEMORY_SECONDS,
     GpuDeriver,
     total_draw_watts,
     uncorrected_errors,
 )
+from esnode.telemetry.metrics import MetricsView
 from tests.support.builders.expositions import by_name, series, served
 from tests.support.builders.samples import bare_gpu, gpus_at, source
 from tests.support.builders.snapshots import gpu_identity, gpu_uuid

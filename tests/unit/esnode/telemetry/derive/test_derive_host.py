@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.readings.host import (
+from esnode.model.readings.host import (
     CpuReading,
     DiskReading,
     MemoryReading,
@@ -12,7 +12,7 @@ from esnode.readings.host import (
     NumaNodeReading,
     NumaReading,
 )
-from esnode.readings.sample import Reading
+from esnode.model.readings.sample import Reading
 from esnode.telemetry.derive.counters import Span
 from esnode.telemetry.derive.host import (
     HostDeriver,

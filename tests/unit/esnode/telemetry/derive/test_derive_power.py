@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.readings.power import (
+from esnode.model.readings.power import (
     ChassisPowerReading,
     IpmiReading,
     PowerReading,
 )
-from esnode.readings.sample import Reading
+from esnode.model.readings.sample import Reading
 from esnode.telemetry.derive.node_meters import select_meter, supply_watts
 from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from tests.support.builders.power_readings import METER, dcmi, fold_once, sensor

@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.metrics import METRICS, MetricsView
 from esnode.telemetry.derive.counters import Integral, WrappingEnergy, suppress_small_decrease
 from esnode.telemetry.derive.host import busy_ratio
 from esnode.telemetry.derive.power import EnergyPrice
+from esnode.telemetry.metrics import METRICS, MetricsView
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 from tests.support.builders.expositions import Series, expected_samples
 from tests.support.examples import examples
-from tests.support.harness.node_stories import STEPS, Step, Story
+from tests.support.harness.hardware.node_stories import STEPS, Step, Story
 
 RANGE = 262_143_328_850
 PRICE = EnergyPrice(

@@ -5,15 +5,15 @@ right GPU.
 import pytest
 
 from esnode.drivers.pod_resources import parse_pod_resources
-from esnode.readings.gpu import GpuIdentity
-from esnode.readings.sample import Reading
-from esnode.readings.work import AllocationReading
+from esnode.model.readings.gpu import GpuIdentity
+from esnode.model.readings.sample import Reading
+from esnode.model.readings.work import AllocationReading
 from esnode.telemetry.derive.allocations import derive_gpu_jobs, find_gpu
 from tests.support.builders.driver_snapshots import snapshot_of
 from tests.support.builders.drm_trees import split_amd, write_amd
 from tests.support.builders.samples import sample
 from tests.support.fakes.kubelets import claim, container, pod
-from tests.support.harness.amd_drivers import driver_of
+from tests.support.harness.hardware.amd_drivers import driver_of
 
 GPU = GpuIdentity(
     uuid="GPU-a", index=0, name="", vendor="", pci_bus_id="0000:c1:00.0", minor_number=1

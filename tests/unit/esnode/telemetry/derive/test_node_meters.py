@@ -5,9 +5,9 @@ server vendor.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.readings.host import Absence
-from esnode.readings.power import IpmiReading, PowerReading
-from esnode.readings.sample import Reading
+from esnode.model.readings.host import Absence
+from esnode.model.readings.power import IpmiReading, PowerReading
+from esnode.model.readings.sample import Reading
 from esnode.telemetry.collectors.power import PowerCollector
 from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from tests.support.builders.bmc_readings import bmc

@@ -10,8 +10,8 @@ import pytest
 import trio
 import trio.lowlevel
 
-from esnode.readings.events import GpuEvent
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.base.clock import monotonic_seconds, unix_seconds
+from esnode.model.readings.events import GpuEvent
 from esnode.telemetry.event_watch import sources
 from esnode.telemetry.event_watch.kernel_log import FileLog, KernelLogUnavailable, LogClocks
 from esnode.telemetry.event_watch.sources import (

@@ -14,8 +14,7 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.metrics import MetricsView, served_metrics
-from esnode.runtime.clock import monotonic_seconds
+from esnode.base.clock import monotonic_seconds
 from esnode.telemetry.event_watch import EventWatch
 from esnode.telemetry.event_watch.flight_files import (
     FILES_MAX,
@@ -38,6 +37,7 @@ from esnode.telemetry.events.flight_recorder import AFTER_SECONDS, FlightRecorde
 from esnode.telemetry.events.kernel_text import read_message
 from esnode.telemetry.events.reports import DRIVER, KERNEL_LOG, EventReport, GpuAddressMapping
 from esnode.telemetry.events.state import EventTracker
+from esnode.telemetry.metrics import MetricsView, served_metrics
 from tests.support.builders.expositions import by_name, served
 from tests.support.builders.snapshots import gpu_uuid, rich_snapshot
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.readings.events import GPU_EVENT_KINDS
+from esnode.model.readings.events import GPU_EVENT_KINDS
 from esnode.telemetry.events.kinds import EventSignature, explain
 from esnode.telemetry.events.nvlink import explain_link, read_link_report
 from esnode.telemetry.events.remedies import REMEDY_TEXT, Remedy, Severity

@@ -7,10 +7,10 @@ more watts are set aside by default for fans and CPUs.
 import pytest
 
 from cluster.base.structs import replace
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
 from esnode.power.enforce.setter import LimitsRead
 from esnode.power.enforce.setter.messages import decode_reply, encode_reply
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings.limits import EnforcedLimit, LimitRange
 
 
 def node(count, highest, *, cpus=0, rest_watts=None):

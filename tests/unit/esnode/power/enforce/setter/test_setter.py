@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from esnode.model.readings.limits import Limit, LimitRefused, LimitWritten
 from esnode.power.enforce.setter import (
     HardLimit,
     Journal,
@@ -13,9 +14,8 @@ from esnode.power.enforce.setter import (
     Refused,
     SetLimits,
 )
-from esnode.readings.limits import Limit, LimitRefused, LimitWritten
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
-from tests.support.harness.setter_bench import SetterBench, at, refusal
+from tests.support.harness.power.setter_bench import SetterBench, at, refusal
 
 
 def test_set_limit_returns_the_enforced_limit(tmp_path: Path) -> None:

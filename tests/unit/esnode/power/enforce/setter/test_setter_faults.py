@@ -6,11 +6,11 @@ Also tests its on-disk log of changes, and failures to write that log.
 import threading
 from pathlib import Path
 
+from esnode.model.readings.limits import EnforcedLimit, Limit, LimitWritten
 from esnode.power.enforce.setter import Journal, LimitsSet, PowerSetter, SetLimits
 from esnode.power.enforce.setter.messages import decode_reply, encode_reply
-from esnode.readings.limits import EnforcedLimit, Limit, LimitWritten
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
-from tests.support.harness.setter_bench import DEADLINE_SECONDS, SetterBench, at, refusal
+from tests.support.harness.power.setter_bench import DEADLINE_SECONDS, SetterBench, at, refusal
 
 
 def test_lost_device_limit_is_unknown_not_zero(tmp_path: Path) -> None:

@@ -4,6 +4,15 @@ from hypothesis import strategies as st
 
 from cluster.base.codec import DOCUMENT_BYTES_MAX, encode_document
 from cluster.base.errors import Malformed
+from esnode.model.readings.host import Absence
+from esnode.model.readings.limits import (
+    EnforcedLimit,
+    Limit,
+    LimitOutcome,
+    LimitRange,
+    LimitRefused,
+    LimitWritten,
+)
 from esnode.power.enforce.setter.messages import (
     DEVICES_MAX,
     NAME_MAX,
@@ -21,15 +30,6 @@ from esnode.power.enforce.setter.messages import (
     decode_request,
     encode_reply,
     encode_request,
-)
-from esnode.readings.host import Absence
-from esnode.readings.limits import (
-    EnforcedLimit,
-    Limit,
-    LimitOutcome,
-    LimitRange,
-    LimitRefused,
-    LimitWritten,
 )
 from tests.support.examples import examples
 

@@ -19,6 +19,7 @@ import pytest
 
 from cluster.base.codec import encode_document
 from esnode.drivers.simulated.driver import SimulatedGpus
+from esnode.model.readings.limits import EnforcedLimit, Limit, LimitWritten
 from esnode.power.enforce.setter import (
     Journal,
     LimitsRead,
@@ -37,7 +38,6 @@ from esnode.power.enforce.setter import (
 )
 from esnode.power.enforce.setter.messages import decode_reply, encode_request
 from esnode.power.enforce.setter.remote import Setter
-from esnode.readings.limits import EnforcedLimit, Limit, LimitWritten
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
 WAIT_SECONDS = 20.0

@@ -21,6 +21,7 @@ from esnode.drivers.simulated.machine import (
 )
 from esnode.drivers.simulated.parts import H100, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.truth import PhysicalTruth
+from esnode.model.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
 from esnode.power.enforce.setter import (
     Journal,
     LimitsRead,
@@ -33,8 +34,7 @@ from esnode.power.enforce.setter import (
 )
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.plan.split import NodePart, bound_watts, floor_watts, split
-from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
-from tests.support.harness.simulated_world import World, happen
+from tests.support.harness.hardware.simulated_world import World, happen
 
 SETTLE_SECONDS = 2.0
 DEADLINE_SECONDS = 10.0

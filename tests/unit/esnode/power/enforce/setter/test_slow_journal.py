@@ -9,14 +9,14 @@ import json
 import os
 import threading
 
+from esnode.model.readings.limits import EnforcedLimit
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter import Journal, LimitsRead, SetLimits, messages
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.supply import Efficiency
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings.limits import EnforcedLimit
-from tests.support.harness.agents import wait_until
-from tests.support.harness.setter_bench import SetterBench, at
+from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.power.setter_bench import SetterBench, at
 
 
 def test_raise_does_not_wait_for_fsync(tmp_path, monkeypatch):

@@ -6,14 +6,14 @@ Tests how that changes the GPU's power demand, its limit, and the predicted capa
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.admin.explanation import _explain_devices
-from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand, predict
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.power.budgets.explanation import _explain_devices
 from esnode.power.enforce.setter.messages import LimitsRead, decode_reply, encode_reply
+from esnode.power.forecast.model import DemandStep, GpuDemand, NodeDemand, predict
 from esnode.power.measure.demand.serving_reserve import ReserveRequest
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.split import split
-from esnode.readings.limits import EnforcedLimit, LimitRange
 
 IDLE, DECODE, PREFILL = (120, False, None), (270, True, 1820), (270, True, 970)
 """GPU readings as (draw, is throttled, SM clock), at a limit of 270 W."""

@@ -5,20 +5,20 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack.meter import MeterReport, MeterState
-from cluster.rack.model import GpuDigest, NodeState, RackState, Total
-from cluster.rack.wire import (
+from cluster.power.meter import MeterReport, MeterState
+from cluster.status.model import GpuDigest, NodeState, RackState, Total
+from cluster.status.wire import (
     STATE_BYTES_MAX,
     decode_node_state,
     encode_node_state,
     encode_rack_state,
 )
+from esnode.model.readings.power import ChassisPowerReading
+from esnode.model.readings.sample import Reading, Sample
 from esnode.power.measure.external_meters.cluster_draw import cluster_watts
 from esnode.power.measure.external_meters.pue import compute_pue
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotalTracker
 from esnode.power.rack.truncation import fit_state
-from esnode.readings.power import ChassisPowerReading
-from esnode.readings.sample import Reading, Sample
 from esnode.telemetry.derive.node_meters import select_meter
 from tests.support.builders.meters import meter_status
 

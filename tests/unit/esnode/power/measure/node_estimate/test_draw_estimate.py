@@ -6,15 +6,15 @@ from statistics import fmean
 
 import pytest
 
-from esnode.display.node_meter import describe_peak_gain, describe_timing
 from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
+from esnode.model.readings.gpu import GpuIdentity, GpuReading
+from esnode.model.readings.limits import EnforcedLimit, LimitRange
+from esnode.model.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstimator
 from esnode.power.measure.node_estimate.history import DrawHistory
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.limits import EnforcedLimit, LimitRange
-from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+from esnode.views.text.node_meter import describe_peak_gain, describe_timing
 
 RESERVE_WATTS = 2600
 IDLE, BUSY = 900, 5500

@@ -1,1 +1,0 @@
-"""The run-time implementation of `cluster.base.structs`."""

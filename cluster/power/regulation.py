@@ -1,0 +1,262 @@
+"""Holds one node's mean draw within its allowance, in the domains that have a peak.
+
+Under a peak, the shares divide the peak, so a cap at their value does not keep the budget. Such a
+*regulated* domain gives the node an *allowance*: its part of the budget, floor included. The lowest
+allowance applies. `MeanRegulator` reads the node's meter, and finds how far the cap may exceed it.
+Nodes also *pool* their allowances: each may use what the others leave unused (`minute_account`).
+
+This module only proposes caps. `RackPower` applies the lowest of them and of the domains' ceilings,
+so a fault here can break a minute's mean, but never the peak.
+"""
+
+from collections.abc import Iterator, Mapping
+from math import inf
+
+from cluster.power.continuous_budget import scaled_demand
+from cluster.power.domain import PowerDomain
+from cluster.power.rebalancing import deadband_watts
+from cluster.power.regulator import BudgetControl, MeanRegulator
+from cluster.power.rows import NO_DEMAND, PowerDemand
+from cluster.power.units import PowerDomainId
+
+_EXTRA_SECONDS = 30.0
+"""For this long after it could exceed its allowance, a node's cap may also rise in a pause."""
+_EXTRA_RATIO_MIN = 0.02
+"""A smaller part of the allowance is within the regulator's tolerance."""
+_UNCOVERED_SECONDS_MAX = 10.0
+"""Time for a node without a meter to obtain an allowance that covers its floor."""
+
+
+class Regulation:
+    """The allowance of one node, and the feedback that keeps it."""
+
+    def __init__(self, domains: Mapping[PowerDomainId, PowerDomain]) -> None:
+        """`domains` is the node's own mapping, which its owner keeps current."""
+        self._all_domains = domains
+        self._regulator = MeanRegulator()
+        self.demand = NO_DEMAND
+        self.floor_watts = 0
+        self.draw_bound_watts: float | None = None
+        """The devices' draw plus the whole reserve."""
+        self.resumed_cap_watts: int | None = None
+        """The last run's cap above the floor, until the regulator has taken it over."""
+        self.pooled_draw_watts: float | None = None
+        """The draw to gossip; None while this node keeps within its own allowance."""
+        self._has_first_cap = False
+        """Whether a cap of this run has settled, or the last run's cap was kept."""
+        self._extra_seconds = -inf
+        """When the pool last changed this node's permitted draw notably."""
+        self._floor_covered_seconds = inf
+        """When the allowance last covered the floor, or did not need to."""
+
+    # The allowance
+
+    @property
+    def domains(self) -> list[PowerDomain]:
+        """The domains in which feedback holds the mean draw."""
+        return [domain for domain in self._all_domains.values() if domain.is_regulated]
+
+    @property
+    def _lowest_domain(self) -> PowerDomain | None:
+        """The regulated domain that gives this node the lowest allowance."""
+        domains = self.domains
+        if len(domains) < 2:
+            return domains[0] if domains else None
+        return min(domains, key=self._allowance_in)
+
+    @property
+    def allowance_watts(self) -> int | None:
+        """The node's part of the continuous budget, at the inlet; None without a peak."""
+        domain = self._lowest_domain
+        return None if domain is None else self._allowance_in(domain)
+
+    def _allowance_in(self, domain: PowerDomain) -> int:
+        return domain.allowance_watts(self.floor_watts, self.demand)
+
+    def extra_watts(self, domain: PowerDomain) -> float:
+        """Return how far a domain's pool lets this node exceed its allowance; negative to repay."""
+        if not (domain.is_regulated and domain._minute.extra_ratio):
+            return 0.0
+        return domain._minute.extra_ratio * self._allowance_in(domain)
+
+    def _permitted_watts(self, domain: PowerDomain) -> float:
+        """Return the draw that a domain permits this node at present."""
+        return self._allowance_in(domain) + self.extra_watts(domain)
+
+    @property
+    def pooled_excess_watts(self) -> int:
+        """How far the node now draws above its allowance, with the pool's permission."""
+        allowance = self.allowance_watts
+        if allowance is None or self.pooled_draw_watts is None:
+            return 0
+        permitted_watts = min(map(self._permitted_watts, self.domains))
+        return max(0, round(min(self.pooled_draw_watts, permitted_watts) - allowance))
+
+    # Feedback
+
+    def handle_draw(
+        self,
+        draw_watts: float | None,
+        now: float,
+        *,
+        in_force_watts: int | None,
+        is_gate_open: bool,
+        reserve_watts: int,
+        may_pool: bool,
+    ) -> None:
+        """Handle the node's total draw under the cap in force; None if the meter is not trusted."""
+        self._regulator.reserve_watts = reserve_watts
+        allowance = self.allowance_watts
+        # What the node drew before its first cap is no debt. Repaying it would hold the node at its
+        # lowest limits for half a minute.
+        self._has_first_cap |= is_gate_open
+        if in_force_watts is None or not self._has_first_cap:
+            draw_watts = None
+        domains = self.domains
+        is_pooled = may_pool and domains and all(domain._may_pool for domain in domains)
+        self.pooled_draw_watts = draw_watts if is_pooled else None
+        is_recovering = self._regulator._is_recovering(allowance or 0, now)
+        for domain in domains:
+            domain._account_for_draw(self.pooled_draw_watts, now, is_recovering=is_recovering)
+        if draw_watts is None or allowance is None or in_force_watts is None:
+            self._regulator.lose_meter()
+        else:
+            self._regulate(draw_watts, self.floor_watts + in_force_watts, allowance, now)
+
+    def _regulate(
+        self, draw_watts: float, cap_watts: int, allowance_watts: int, now: float
+    ) -> None:
+        """Give the regulator the part of the draw that counts against the lowest allowance."""
+        domains = self.domains
+        is_free = all(domain._minute.is_free for domain in domains)
+        if not is_free:
+            extra_watts = min(map(self._permitted_watts, domains)) - allowance_watts
+            if abs(extra_watts) > _EXTRA_RATIO_MIN * allowance_watts:
+                self._extra_seconds = now
+            draw_watts -= extra_watts
+        self._regulator.observe(
+            draw_watts,
+            cap_watts,
+            allowance_watts,
+            now,
+            is_busy=self.demand.is_busy and now - self._extra_seconds > _EXTRA_SECONDS,
+            bound_watts=self.draw_bound_watts,
+        )
+        if is_free:
+            self._regulator._rest()
+
+    # Caps and demands, in watts above the floor
+
+    def claims(self, now: float) -> list[tuple[int, str]]:
+        """Return the upper bounds on the cap that keep the mean, each with its reason."""
+        allowance = self.allowance_watts
+        if allowance is None:
+            return []
+        if self.resumed_cap_watts is not None:
+            self._take_over_cap(self.resumed_cap_watts, allowance, now)
+        cap_watts = allowance + self._regulator.slack_watts(allowance, now)
+        return [(max(0, cap_watts - self.floor_watts), self._reason()), *self._isolation_claims()]
+
+    def _take_over_cap(self, resumed_watts: int, allowance_watts: int, now: float) -> None:
+        self.resumed_cap_watts = None
+        # A higher cap was not set under these shares: the last agent only observed.
+        if resumed_watts <= self._ceiling_watts:
+            slack_watts = self.floor_watts + resumed_watts - allowance_watts
+            self._regulator._resume(max(0, slack_watts), now)
+            self._has_first_cap = True
+
+    def _reason(self) -> str:
+        domain = self._lowest_domain
+        assert domain is not None
+        if domain._minute.extra_ratio > 0:  # the lowest allowance may not be what binds
+            domain = min(self.domains, key=self._permitted_watts)
+        if domain.limits.mean_watts is None:
+            bound = "continuous budget"
+        elif domain.limits.is_fallback:
+            bound = "fallback"
+        else:
+            bound = "temporary mean limit"
+        reason = f"the {bound} of {domain.domain_id}"
+        if domain._minute.extra_ratio < -_EXTRA_RATIO_MIN:
+            reason += ", lowered for up to a minute to repay a burst"
+        return reason
+
+    def _isolation_claims(self) -> Iterator[tuple[int, str]]:
+        """Yield the caps at which members that cannot hear this node count it."""
+        for domain in self.domains:
+            if domain._isolated_cap_watts is not None:
+                watts = max(domain._isolated_cap_watts, self._allowance_in(domain))
+                reason = f"the continuous budget of {domain.domain_id}, while no peer answers"
+                yield max(0, watts - self.floor_watts), reason
+
+    def busy_cap_watts(
+        self, domain: PowerDomain, share_watts: int, now: float, extra_watts: int = 0
+    ) -> int:
+        """Return the cap that shares of this value give a busy node."""
+        if not domain.is_regulated:
+            return share_watts
+        allowance = int(domain.allowance_ratio * (self.floor_watts + share_watts))
+        slack = self._regulator.busy_slack_watts(allowance, now)
+        return min(share_watts, max(0, allowance + slack + extra_watts - self.floor_watts))
+
+    def demand_in(self, domain: PowerDomain, demand: PowerDemand, now: float) -> PowerDemand:
+        """Return the demand to report, which under a peak includes the allowance that it needs."""
+        if not domain.is_regulated:
+            return demand
+        allowance = self.allowance_watts or 0
+        return scaled_demand(
+            demand,
+            floor_watts=self.floor_watts,
+            slack_watts=self._regulator.slack_watts(allowance, now),
+            busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
+            ratio=domain.allowance_ratio,
+        )
+
+    @property
+    def _ceiling_watts(self) -> int:
+        return min(domain.ceiling_watts(self.demand) for domain in self._all_domains.values())
+
+    def is_held_by_share(self, now: float) -> bool:
+        """Whether the allowance would permit a higher cap, and the node could use it."""
+        allowance = self.allowance_watts
+        if allowance is None or self.demand.is_fixed:
+            return False
+        ceiling = self._ceiling_watts
+        cap_watts = allowance + self._regulator.slack_watts(allowance, now)
+        return cap_watts >= self.floor_watts + ceiling and self.demand.demand_watts > ceiling
+
+    # Whether the budget is kept
+
+    def control(self, now: float) -> BudgetControl:
+        """Return what keeps this node within its part of the budget, or `EXCEEDED`."""
+        if (domain := self._lowest_domain) is None:
+            return BudgetControl.CAP
+        control = self._regulator.control(now)
+        is_floor_uncovered = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
+        if not is_floor_uncovered and control is not BudgetControl.EXCEEDED:
+            return control
+        # Under a limit on the mean, the allowance is a part of that limit. Missing the limit is not
+        # missing the budget, so compare the draw with this node's part of the budget instead.
+        if domain.limits.mean_watts is not None:
+            is_metered = control is not BudgetControl.CAP
+            draw_watts = self._regulator.mean_watts if is_metered else self.floor_watts
+            shared_watts = domain._portion.at_node(domain.ledger.allowance_watts)
+            if draw_watts <= domain.budget_ratio * (self.floor_watts + shared_watts):
+                return BudgetControl.METER if is_metered else BudgetControl.CAP
+        return BudgetControl.EXCEEDED
+
+    def check_floor(self, reported: Mapping[PowerDomainId, PowerDemand], now: float) -> None:
+        """Note whether the allowance covers the floor. That matters only without a meter."""
+        if self._is_floor_covered(reported, now):
+            self._floor_covered_seconds = now
+        else:  # the time starts at infinity, so a floor that was never covered counts from now
+            self._floor_covered_seconds = min(now, self._floor_covered_seconds)
+
+    def _is_floor_covered(self, reported: Mapping[PowerDomainId, PowerDemand], now: float) -> bool:
+        domain = self._lowest_domain
+        if domain is None:
+            return True
+        deadband = deadband_watts(reported.get(domain.domain_id, NO_DEMAND))
+        if self._allowance_in(domain) + domain._portion.at_node(deadband) >= self.floor_watts:
+            return True
+        return self._regulator.control(now) is not BudgetControl.CAP

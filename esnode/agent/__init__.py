@@ -1,0 +1,1 @@
+"""The agent process: assembles the controllers from the configuration, and serves HTTP."""

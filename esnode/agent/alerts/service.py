@@ -1,0 +1,97 @@
+"""Connects the senders of all URLs to the agent."""
+
+from collections.abc import Callable, Iterable, Sequence
+
+import msgspec
+import trio
+
+from cluster.base.errors import PeerFault
+from cluster.identity.chains import NodeIdentity
+from cluster.status.conditions import ConditionDocument
+from esnode.agent.alerts.details import ConditionDetails
+from esnode.agent.alerts.sender import RPC, AlertSender, SenderState
+from esnode.agent.alerts.tracker import Observation, observe_cluster, observe_node
+from esnode.base.clock import unix_seconds
+from esnode.control.alerts.delivery import Receiver
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.fanout import json_parts
+from esnode.federation.service import ClusterService, NotInCluster
+from esnode.federation.view import ClusterView
+from esnode.model.documents.status_rows import AlertReceiverRow
+from esnode.sdk.alerts import standalone_alerts
+
+
+class ClusterAlerts:
+    """The controller that delivers cluster alerts."""
+
+    def __init__(
+        self,
+        receivers: Sequence[Receiver],
+        cluster: ClusterService,
+        peers: ClusterPeers,
+        conditions: Callable[[], list[ConditionDocument]],
+        is_muted: Callable[[], bool],
+    ) -> None:
+        self._is_muted = is_muted
+        self._cluster = cluster
+        self._peers = peers
+        self._conditions = conditions
+        self._view = ClusterView(cluster)
+        self._details = ConditionDetails(peers)
+        self._senders = [
+            AlertSender(
+                receiver._configured_url,
+                receiver,
+                peers,
+                self._observe,
+                self._cluster_name,
+                cluster.incarnation_of,
+            )
+            for receiver in receivers
+        ]
+        cluster.rpc_handlers[RPC] = self._answer
+
+    async def run(self) -> None:
+        """Deliver until cancelled. A slow receiver delays no other."""
+        async with trio.open_nursery() as nursery:
+            for sender in self._senders:
+                nursery.start_soon(sender.run)
+
+    def is_enabled(self) -> bool:
+        """Whether cluster alerts are sent now, and not left to Prometheus."""
+        return not self._is_muted()
+
+    def status(self) -> list[AlertReceiverRow]:
+        """Describe each URL, without the URL itself."""
+        return [
+            {
+                "kind": "alertmanager" if sender.receiver.is_alertmanager else "webhook",
+                "is_sender": sender.is_sender,
+                "is_left_to_prometheus": self._is_muted(),
+                "error": (sender.receiver.error or None) if sender.is_sender else None,
+            }
+            for sender in self._senders
+        ]
+
+    async def _observe(self) -> Observation | None:
+        if self._is_muted():
+            return None
+        try:
+            status = await self._view.document(detailed=())
+            return observe_cluster(await self._details.complete(status))
+        except NotInCluster as error:
+            if error.code == "starting":
+                return None
+        name = self._peers.own_name()
+        return observe_node(name, standalone_alerts(name, self._conditions(), unix_seconds()))
+
+    def _cluster_name(self) -> str:
+        return self._cluster.host.keys.authority.name if self._cluster.host else ""
+
+    async def _answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        try:
+            request = msgspec.json.decode(body, type=SenderState)
+        except (msgspec.DecodeError, ValueError) as error:
+            raise PeerFault(f"invalid alert state: {error}") from None
+        replies = (sender.answer(peer.node_id, request) for sender in self._senders)
+        return json_parts(next(filter(None, replies), SenderState()))

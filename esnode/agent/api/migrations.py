@@ -1,0 +1,263 @@
+"""Migration routes. Status is public; starting a migration requires the control socket.
+
+Some JSON keys and paths have older names. `held` lists the jobs that should leave the node but
+cannot, `places` are the reservations for incoming jobs, and `options` are the candidate nodes for a
+job. A job's `whereabouts` are its state on every node, and its `trace` follows its migrations to
+its last known node.
+"""
+
+from typing import TYPE_CHECKING, TypedDict
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from esnode.agent.api.access.requests import set_unchanged
+from esnode.agent.api.jobs import _set_job_subject, authorize, id_of, owner_of, request_caller
+from esnode.agent.api.request_body import BadRequest, json_body, optional_string
+from esnode.agent.api.responses import error_response, json_response
+from esnode.agent.api.web import App, Request, Response
+from esnode.base.inputs.names import fold_name
+from esnode.federation.peers import PeerRequestFailed
+from esnode.federation.service import _refusal_code
+from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move, plan_drain
+from esnode.jobs.cluster.queries.document import (
+    MOVES_SCHEMA,
+    describe_blocked,
+    describe_cluster_jobs,
+    describe_migration,
+    describe_options,
+    describe_queue_settings,
+    describe_replacement,
+    describe_reservation,
+    describe_standalone_jobs,
+    describe_trace,
+    describe_whereabouts,
+)
+from esnode.jobs.cluster.queries.tracing import trace
+from esnode.jobs.cluster.queue.folder_check import why_tied_to_node
+from esnode.jobs.cluster.service import MigrationRefused, MigrationService
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.migration.outbound import OutboundMigration
+from esnode.jobs.model.program import NO_PROGRAM
+from esnode.jobs.model.spec_parser import submitted_spec
+from esnode.model.documents.migrations import (
+    DrainStepRow,
+    MigrationList,
+    MigrationRow,
+    NodeDrainPlan,
+    SchedulerMigration,
+    StartedMigrations,
+    StayingJobList,
+    StayingJobRow,
+)
+from esnode.model.routes.jobs import CHECK_JOB
+
+if TYPE_CHECKING:
+    from esnode.model.documents.jobs import JobCheck
+
+BLOCKED_JOBS_SCHEMA = "esnode.jobs_that_stay/1"
+DRAIN_PLAN_SCHEMA = "esnode.drain_plan/1"
+
+
+class _SchedulerPart(TypedDict, total=False):
+    scheduler_migrations: list[SchedulerMigration]
+
+
+def add_migration_views(
+    app: App, migration_service: MigrationService, workloads: WorkloadManager
+) -> None:
+    """Add the public routes for migrations and the cluster-wide job list."""
+
+    @app.get("/v1/migrations")
+    async def migrations(request: Request) -> Response:
+        now = migration_service.inbound.clock()
+        scheduled = migration_service.scheduler_migrations
+        document: MigrationList = {
+            "schema": MOVES_SCHEMA,
+            "migrations": [
+                _describe(migration, workloads) for migration in migration_service.migrations()
+            ],
+            "replacements": list(
+                map(describe_replacement, migration_service.replacer.known.values())
+            ),
+            **(_SchedulerPart(scheduler_migrations=scheduled()) if scheduled else _SchedulerPart()),
+            "held": [describe_blocked(migration) for migration in migration_service.evacuator.held],
+            "places": [
+                describe_reservation(reservation, migration_service.peers, now)
+                for reservation in migration_service.places()
+            ],
+        }
+        return json_response(document)
+
+    @app.get("/v1/cluster/jobs")
+    async def cluster_jobs(request: Request) -> Response:
+        """Public, because peers return no more than their `/v1/jobs` shows."""
+        is_all = request.query_params.get("all") == "1"
+        if request.query_params.get("standalone") == "1" and migration_service.peers.own() is None:
+            return json_response(describe_standalone_jobs(migration_service.listing, is_all=is_all))
+        try:
+            listing = await migration_service.listing.list_jobs(
+                is_all=is_all, rack=_rack_of(request)
+            )
+        except PeerRequestFailed as failed:
+            return error_response(str(failed), 409, _refusal_code(str(failed)))
+        return json_response(describe_cluster_jobs(listing))
+
+    @app.get("/v1/cluster/job-limits")
+    async def job_limits(request: Request) -> Response:
+        return json_response(describe_queue_settings(migration_service.peers.decrees().queue))
+
+    @app.get("/v1/cluster/gpus")
+    async def cluster_gpus(request: Request) -> Response:
+        assert migration_service.gpus is not None
+        return json_response(await migration_service.gpus.list_gpus(_rack_of(request)))
+
+
+def add_migration_controls(
+    app: App, migration_service: MigrationService, workloads: WorkloadManager
+) -> None:
+    """Add the control routes for migration."""
+
+    @app.post("/v1/control/jobs/check")
+    async def check_job(request: Request) -> Response:
+        spec = submitted_spec((await json_body(request)).get("spec"))
+        owner = await owner_of(request_caller(request))
+        assert migration_service.scheduler.checker is not None
+        result = await migration_service.scheduler.checker.check(
+            spec, owner, is_fresh=True, needs_backup=True
+        )
+        own_name = migration_service.scheduler.local_scheduler.node().name
+        folder_warning = ""
+        if own_name in result.able:
+            folder_warning = await why_tied_to_node(spec, owner, migration_service.outbound)
+        document: JobCheck = {
+            "schema": CHECK_JOB.schema,
+            "is_impossible": result.is_impossible,
+            "reason": result.reason,
+            "asked": own_name,
+            "is_program_missing": result.unable.get(own_name) == NO_PROGRAM,
+            "able": result.able,
+            "unable": result.unable,
+            "unknown": result.unknown,
+            "answered": result.answered,
+            "placement_error": result.placement_error,
+            "folder_warning": folder_warning,
+        }
+        return json_response(document)
+
+    @app.post("/v1/jobs/{job}/move")
+    async def move(request: Request) -> Response:
+        body = await json_body(request)
+        to = optional_string(body, "to")
+        is_dry_run = body.get("dry_run", False)
+        if not isinstance(is_dry_run, bool):
+            raise BadRequest("dry_run: must be true or false")
+        job = workloads.find(id_of(request.path_params["job"]))
+        by = await authorize(request, job.owner)
+        if is_dry_run:
+            set_unchanged(request)
+            only_node = None if to is None else migration_service.find_node(to).node_id.hex()
+            options = [
+                option
+                for option in await migration_service.rank_nodes(job, only_node or "")
+                if only_node in (None, option.node)
+            ]
+            refusal = migration_service.outbound.refusal_reason(job)
+            effect = effect_of_move(workloads, job) if job.is_live and not refusal else None
+            return json_response(describe_options(job.id, options, refusal, effect=effect))
+        migration = await migration_service.send(job, to, by=by)
+        _set_job_subject(request, job)
+        return json_response(
+            StartedMigrations(schema=MOVES_SCHEMA, migrations=[_describe(migration, workloads)])
+        )
+
+    app.explain(MigrationRefused, lambda error: error_response(str(error), 409, "not-moved"))
+
+    @app.get("/v1/jobs/{job}/options")
+    async def options(request: Request) -> Response:
+        job = workloads.find(id_of(request.path_params["job"]))
+        search = migration_service.scheduler.looked_for(job.id)
+        reason = migration_service.outbound.refusal_reason(job)
+        if search is None:
+            return json_response(describe_options(job.id, (), reason))
+        document = describe_options(
+            job.id,
+            search.options,
+            reason,
+            silent=search.silent,
+            not_asked_count=search.not_asked_count,
+            age_seconds=migration_service.scheduler.clock() - search.at_seconds,
+        )
+        return json_response(document)
+
+    @app.get("/v1/migrations/held/{node}")
+    async def blocked_jobs(request: Request) -> Response:
+        node = _node_of(request.path_params["node"])
+        try:
+            blocked = await migration_service.staying.at(node)
+        except PeerRequestFailed as failed:
+            return error_response(str(failed), 502, "no-answer")
+        rows = [StayingJobRow(job=row.job, name=row.name, reason=row.reason) for row in blocked]
+        return json_response(StayingJobList(schema=BLOCKED_JOBS_SCHEMA, node=node.hex(), jobs=rows))
+
+    @app.get("/v1/cluster/drain-plan/{node}")
+    async def drain_plan(request: Request) -> Response:
+        node = _node_of(request.path_params["node"])
+        try:
+            plan = await plan_drain(
+                migration_service.scheduler, node, migration_service.plan_scheduler_drain
+            )
+            steps = [
+                DrainStepRow(
+                    job=step.job,
+                    name=step.name,
+                    destination=step.destination,
+                    detail=step.detail,
+                    is_external=step.is_external,
+                )
+                for step in plan
+            ]
+        except PeerRequestFailed as failed:
+            return error_response(str(failed), 502, "no-answer")
+        return json_response(NodeDrainPlan(schema=DRAIN_PLAN_SCHEMA, node=node.hex(), jobs=steps))
+
+    @app.get("/v1/cluster/recovery-plan")
+    async def recovery_plan(request: Request) -> Response:
+        nodes = [
+            _node_of(text) for text in request.query_params.get("nodes", "").split(",") if text
+        ]
+        assert migration_service.recovery is not None
+        try:
+            return json_response(await migration_service.recovery.plan(nodes))
+        except PeerRequestFailed as failed:
+            return error_response(str(failed), 409, _refusal_code(str(failed)))
+
+    @app.get("/v1/jobs/{job}/whereabouts")
+    async def whereabouts(request: Request) -> Response:
+        job = workloads.find(id_of(request.path_params["job"]))
+        records = await migration_service.ownership.whereabouts(job.id)
+        local_node = migration_service.peers.own()
+        return json_response(
+            describe_whereabouts(job, local_node, records, migration_service.peers)
+        )
+
+    @app.get("/v1/jobs/{job}/trace")
+    async def job_trace(request: Request) -> Response:
+        job = workloads.find(id_of(request.path_params["job"]))
+        await authorize(request, job.owner)
+        return json_response(describe_trace(job, await trace(job, migration_service.ownership)))
+
+
+def _rack_of(request: Request) -> str:
+    return fold_name(request.query_params.get("rack", ""))
+
+
+def _node_of(text: str) -> NodeId:
+    try:
+        return NodeId.parse(text)
+    except Malformed as malformed:
+        raise BadRequest(f"node: {malformed}") from None
+
+
+def _describe(migration: OutboundMigration, workloads: WorkloadManager) -> MigrationRow:
+    job = workloads.job_table.get(migration.job)
+    return describe_migration(migration, "" if job is None else job.name)

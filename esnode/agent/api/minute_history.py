@@ -1,0 +1,181 @@
+"""Serves the minute history of any node, and the highest draws of any rack."""
+
+import math
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Annotated, TypeVar
+
+import msgspec
+import trio
+
+from cluster.identity.chains import NodeIdentity
+from esnode.agent.api.query_string import BadQuery, parse_query
+from esnode.agent.api.responses import error_response, json_response
+from esnode.agent.api.web import App, Request, Response
+from esnode.base.clock import unix_seconds
+from esnode.base.inputs.errors import BadValue, shortened
+from esnode.base.inputs.names import fold_name
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.fanout import ask_all, json_parts
+from esnode.insights.history import formats
+from esnode.insights.history.database import FILE_NAME, STORAGE_ERRORS
+from esnode.insights.history.minutes import highest
+from esnode.insights.history.minutes.recorder import RETENTION_DAYS
+from esnode.insights.history.query import Query
+from esnode.insights.history.recorder import Recorder
+from esnode.insights.history.series import parse_selectors
+from esnode.model.documents.history import HighestDraw, HistoryDocument, RackHistory
+from esnode.model.routes.node import MINUTE_HISTORY
+from esnode.model.routes.power import RACK_HISTORY
+
+_T = TypeVar("_T")
+
+SERIES_RPC = "minute-history/1"
+HIGHEST_RPC = "highest-draws/1"
+_MINUTE_MS = 60_000
+_WEEK_SECONDS = RETENTION_DAYS * 86_400
+_RACK_NODES_MAX = 16
+"""Every node records its whole rack, so a few cover each other's outages."""
+_HIGHEST_SECONDS = 30.0
+"""How long the highest draws are reused. Finding them reads the whole week."""
+
+
+class _Options(msgspec.Struct):
+    metric: Annotated[str, msgspec.Meta(max_length=1000)] = "*"
+    node: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    seconds: Annotated[int, msgspec.Meta(ge=1, le=_WEEK_SECONDS)] = 3600
+    points: Annotated[int, msgspec.Meta(ge=1, le=500)] = 150
+
+
+class MinuteHistoryApi:
+    """Reads this node's record in one thread, and asks peers for theirs."""
+
+    def __init__(
+        self,
+        recorder: Recorder | None,
+        peers: ClusterPeers,
+        unix_clock: Callable[[], float] = unix_seconds,
+    ) -> None:
+        """`recorder` is None if this node records nothing. It still serves its peers' records."""
+        self._recorder = recorder
+        self._peers = peers
+        self._unix_clock = unix_clock
+        self._thread = trio.CapacityLimiter(1)
+        self._finding_highest = trio.Lock()
+        self._highest: tuple[float, list[HighestDraw]] = (-math.inf, [])
+        """The expiry time, and the result."""
+
+    def add_routes(self, app: App) -> None:
+        """Add both routes."""
+        app.get("/v1/history/minutes")(self._get_series)
+        app.get("/v1/racks/{rack}/history")(self._get_rack)
+
+    async def answer_series(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        """Serve a peer's query."""
+        return json_parts(await self._series(msgspec.json.decode(request, type=_Options)))
+
+    async def answer_highest(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        """Serve the highest draws that this node has recorded."""
+        return json_parts(await self._highest_draws())
+
+    async def _get_series(self, request: Request) -> Response:
+        options = parse_query(request, _Options)
+        try:
+            parse_selectors(options.metric)
+        except BadValue as error:
+            raise BadQuery(f"{shortened(options.metric)!r} {error}") from None
+        name = fold_name(options.node)
+        if name in ("", self._peers.own_name()):
+            return json_response(await self._series(options))
+        named = [peer for peer in self._peers.members() if peer.name == name]
+        if not named:
+            return error_response(f"There is no node named {shortened(name)!r}.", 404, "no-node")
+        body = msgspec.json.encode(options)
+        replies, errors = await ask_all(self._peers, named, SERIES_RPC, body, HistoryDocument)
+        if not replies:
+            reason = next(iter(errors.values()), "it was replaced")
+            message = f"The history of {name} is unavailable: {reason}"
+            return error_response(message, 502, "node-unreachable")
+        _, document = replies[0]
+        return json_response(document)
+
+    async def _get_rack(self, request: Request) -> Response:
+        rack = fold_name(request.path_params["rack"])
+        own = self._peers.own()
+        is_own = own is not None and own.rack == rack
+        members = [peer for peer in self._peers.members() if peer.rack == rack]
+        if not (members or is_own):
+            return error_response(f"There is no rack named {shortened(rack)!r}.", 404, "no-rack")
+        live = [peer for peer in members if peer.is_live][:_RACK_NODES_MAX]
+        replies, errors = await ask_all(self._peers, live, HIGHEST_RPC, b"", list[HighestDraw])
+        records = {peer.name: reply for peer, reply in replies}
+        if is_own:
+            records[self._peers.own_name()] = await self._highest_draws()
+
+        def by_length(name: str) -> tuple[int, str]:
+            return -max(record["recorded_minutes"] for record in records[name]), name
+
+        document: RackHistory = {
+            "schema": RACK_HISTORY.schema,
+            "seconds": _WEEK_SECONDS,
+            "highest": highest.merge(record for reply in records.values() for record in reply),
+            "nodes": sorted(filter(records.get, records), key=by_length),
+            "unreachable": errors,
+        }
+        return json_response(document)
+
+    async def _series(self, options: _Options) -> HistoryDocument:
+        # A step close to the sample interval would show jitter as gaps.
+        step_ms = math.ceil(max(1000 * options.seconds / options.points, 1.25 * _MINUTE_MS))
+        to_ms = round(1000 * self._unix_clock())
+        from_ms = to_ms - 1000 * options.seconds
+        summarize = partial(formats.summarize, step_ms=step_ms, is_rate=False, reduce=_reducer)
+        series, error = await self._read(options.metric, from_ms, to_ms, summarize)
+        return {
+            "schema": MINUTE_HISTORY.schema,
+            "from_ms": from_ms,
+            "to_ms": to_ms,
+            "step_ms": step_ms,
+            "series": series,
+            "similar": [],
+            "recording_error": error,
+        }
+
+    async def _highest_draws(self) -> list[HighestDraw]:
+        async with self._finding_highest:
+            expires_at, found = self._highest
+            if trio.current_time() >= expires_at or not found:
+                to_ms = round(1000 * self._unix_clock())
+                found, _ = await self._read(
+                    ",".join(highest.METRICS),
+                    to_ms - 1000 * _WEEK_SECONDS,
+                    to_ms,
+                    lambda query: highest.highest_draws(query.series()),
+                )
+                self._highest = trio.current_time() + _HIGHEST_SECONDS, found
+            return found
+
+    async def _read(
+        self, metrics: str, from_ms: int, to_ms: int, digest: Callable[[Query], Iterable[_T]]
+    ) -> tuple[list[_T], str | None]:
+        """Return the result of a query, and why the record is incomplete if it is."""
+        if (recorder := self._recorder) is None:
+            return [], "nothing is recorded, because power_demand_retention_days is 0"
+
+        def read() -> list[_T]:
+            if not (recorder.folder / FILE_NAME).exists():  # the first minute has not ended
+                return []
+            return list(digest(Query(recorder.folder, parse_selectors(metrics), from_ms, to_ms)))
+
+        try:
+            found = await trio.to_thread.run_sync(
+                read, abandon_on_cancel=True, limiter=self._thread
+            )
+        except (*STORAGE_ERRORS, BadValue, formats.TooManyPoints) as error:
+            return [], f"cannot read the history: {error}"
+        return found, recorder.stats().error or None
+
+
+def _reducer(name: str) -> formats._Reduce:
+    """A mean of several minutes would hide an overload, and show a budget that was never set."""
+    return max if name in highest.METRICS else formats._mean

@@ -1,0 +1,163 @@
+"""Removes the names of users and jobs from a JSON document, by the document's type.
+
+Any sentence about a job can hold its name. In the types that describe jobs or people's actions,
+every string is therefore hidden unless it is listed as safe, or is plainly an ID or a time. A new
+key of such a type is hidden until someone lists it.
+"""
+
+import re
+import typing
+from collections.abc import Iterator
+from functools import cache
+from typing import Any
+
+from cluster.status.conditions import KIND_TRAITS, ConditionDocument
+
+HIDDEN = "(hidden)"
+IDENTIFIER = re.compile(
+    r"[\d_.:+TZ-]*|[0-9a-hjkmnp-tv-z]{26}|[0-9a-f]{32}|(GPU|MIG)-[\w/-]+", re.ASCII
+)
+"""Numbers, times, and the IDs of jobs, nodes and GPUs."""
+_ALWAYS_HIDDEN = ("user", "users", "by", "operator")
+"""These hold a name even if it looks like an ID."""
+
+_JOB = "state phase result stopped_state scheduler limited_by engine kind node_name"
+_EVENT = "kind code node seen_by before after"
+_INCIDENT = "symptom root_cause node"
+_SAFE_KEYS = {
+    **dict.fromkeys(("JobSummary", "JobDocument", "ClusterJob", "ListedJobRow"), _JOB),
+    **dict.fromkeys(("IncidentRow", "NodeIncident"), _INCIDENT),
+    "BlockedMigrationRow": "cause",
+    "CheckpointProgress": "status",
+    "ClusterEvent": _EVENT,
+    "ClusterWarning": "code severity",
+    "ConditionDocument": "kind severity flag",
+    "ControlDecision": "action feature word",
+    "ControlLease": "feature kind",
+    "ControlPause": "",
+    "GpuJobRow": "kind",
+    "GpuProcessRow": "kind",
+    "HeldJobBackup": "",
+    "IncidentCause": "cause code",
+    "JobConflict": "phase",
+    "JobDirectory": "",
+    "JobReadiness": "state",
+    "LoggedRecord": "",
+    "MigrationRow": "cause outcome step to_name",
+    "OtherWorkload": "kind",
+    "ProcessOwnerRow": "kind",
+    "ReplacementRow": "stage to_name",
+    "ReportRow": "kind currency nodes",
+    "ReservationRow": "from_name",
+    "SchedulerCondition": "flag severity",
+    "SchedulerMigration": "cause step",
+    "SpecDocument": "",
+    "UserGpus": "",
+    "UserLimitsRow": "",
+    "VerdictJob": "node",
+    "WorkRow": "kind",
+    "WorkloadEfficiency": "kind",
+}
+"""For each type that describes jobs or people's actions, the keys whose strings hold no name."""
+_NAMING_KEYS = {
+    "ClusterJobList": "warning",
+    "DeviceStatus": "set_by",
+    "FreezeStatus": "operator reason",
+    "GpuEvent": "process text",
+    "GpuRow": "jobs job_ids users why_not_free",
+    "LimitDocument": "operator reason",
+    "NodeJobList": "trouble",
+    "PolicyRuleState": "detail",
+    "SchedulerStatus": "gang foreign_drain",
+    "ServingReserveStatus": "reason",
+    "SlotStatus": "gang",
+    "ThermalLimit": "lines",
+}
+"""For the other types, the keys that can hold a name."""
+
+
+def without_names(value: Any, kind: object, own_user: str | None = None) -> Any:
+    """Return a decoded document of this type without names, except in the jobs of `own_user`."""
+    if isinstance(value, list):
+        return [without_names(item, kind, own_user) for item in value]
+    if not isinstance(value, dict) or (own_user is not None and value.get("user") == own_user):
+        return value
+    for document_type in _document_types(kind):
+        value = _without_names_in(value, document_type, own_user)
+    if value_type := _mapping_value_type(kind):
+        value = {key: without_names(item, value_type, own_user) for key, item in value.items()}
+    return value
+
+
+def _without_names_in(document: dict[str, Any], kind: type, own_user: str | None) -> dict[str, Any]:
+    hints = _hints(kind)
+    safe_keys = _SAFE_KEYS.get(kind.__name__)
+    naming_keys = _NAMING_KEYS.get(kind.__name__, "").split()
+    result = {}
+    for key, value in document.items():
+        hint = hints.get(key, str)
+        may_name = key in naming_keys or (safe_keys is not None and key not in safe_keys.split())
+        if may_name and key != "schema" and _holds_free_text(hint):
+            result[key] = _hidden(value, keeps_ids=key not in _ALWAYS_HIDDEN)
+        else:
+            result[key] = without_names(value, hint, own_user)
+    return result | _neutral_texts(kind.__name__, document)
+
+
+def _neutral_texts(kind: str, document: dict[str, Any]) -> dict[str, str]:
+    """Return what can be said in place of a hidden message."""
+    if kind == "ConditionDocument" and (traits := KIND_TRAITS.get(document["kind"])):
+        return {"message": traits.summary, "text": traits.summary}
+    if kind == "ClusterWarning":
+        traits = KIND_TRAITS.get(document["code"].replace("-", "_"))
+        return {"text": traits.summary if traits else document["code"].replace("-", " ")}
+    if kind == "ClusterEvent" and document["kind"] in ("member", "self"):
+        return {"subject": document["subject"]}  # a node
+    if kind == "ReportRow" and document.get("kind") in ("node", "rack"):
+        return {"name": document["name"]}
+    return {}
+
+
+def _hidden(value: Any, *, keeps_ids: bool) -> Any:
+    if isinstance(value, str):
+        return value if not value or (keeps_ids and IDENTIFIER.fullmatch(value)) else HIDDEN
+    if isinstance(value, list):
+        return [_hidden(item, keeps_ids=keeps_ids) for item in value]
+    return {} if isinstance(value, dict) else value
+
+
+@cache
+def _hints(kind: type) -> dict[str, Any]:
+    # The documents import that type only for mypy, to keep the commands' start short.
+    return typing.get_type_hints(kind, localns={"ConditionDocument": ConditionDocument})
+
+
+def _parts(hint: object) -> Iterator[object]:
+    """Yield the types within unions and lists. A mapping is one part."""
+    arguments = typing.get_args(hint)
+    if not arguments or typing.get_origin(hint) in (dict, typing.Literal):
+        yield hint
+    else:
+        for argument in arguments:
+            yield from _parts(argument)
+
+
+@cache
+def _document_types(hint: object) -> tuple[type, ...]:
+    return tuple(
+        part for part in _parts(hint) if isinstance(part, type) and typing.is_typeddict(part)
+    )
+
+
+@cache
+def _mapping_value_type(hint: object) -> object:
+    mappings = (part for part in _parts(hint) if typing.get_origin(part) is dict)
+    return next((typing.get_args(mapping)[1] for mapping in mappings), None)
+
+
+@cache
+def _holds_free_text(hint: object) -> bool:
+    """Whether a value can hold any string, unlike a number, a fixed word or a typed document."""
+    return any(
+        part in (str, Any, object) or typing.get_origin(part) is dict for part in _parts(hint)
+    )

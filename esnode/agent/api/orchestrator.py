@@ -1,0 +1,80 @@
+"""The `/orchestrator` routes of esnode-core, the predecessor of esnode, kept for compatibility.
+
+A task with a command runs as a job. A task without one is only assigned a device.
+"""
+
+from esnode.agent.api.access.requests import set_subject
+from esnode.agent.api.jobs import job_id_of_key, owner_of, request_caller
+from esnode.agent.api.request_body import BadRequest, json_body
+from esnode.agent.api.responses import error_response, json_response
+from esnode.agent.api.web import App, Request, Response
+from esnode.jobs.legacy_tasks import (
+    TaskRefused,
+    document_of_device,
+    job_spec_of,
+    read_task,
+    with_tasks,
+)
+from esnode.jobs.manager import WorkloadManager
+from esnode.model.documents.orchestrator import (
+    DeviceRegistration,
+    OrchestratorStatus,
+    TaskAssignment,
+)
+from esnode.model.job_states import Phase
+
+
+def add_orchestrator_routes(app: App, workloads: WorkloadManager) -> None:
+    """Add the register, submit and metrics routes."""
+
+    @app.post("/orchestrator/register")
+    async def register_device(request: Request) -> Response:
+        device = workloads.tasks.register(await json_body(request))
+        set_subject(request, device.id, device.id)
+        message = f"Device '{device.id}' registered/updated."
+        return json_response(DeviceRegistration(status="ok", message=message))
+
+    @app.post("/orchestrator/submit")
+    async def submit_task(request: Request) -> Response:
+        body = await json_body(request)
+        task = read_task(body)
+        spec = job_spec_of(body, task)
+        if spec is None:
+            result = workloads.tasks.submit(task, workloads.snapshot, is_thermal_on=True)
+            device = result.assigned_device or "none"
+            set_subject(request, f"{task.id} (device: {device})", task.id)
+            return json_response(
+                TaskAssignment(status=result.status, assigned_device=result.assigned_device)
+            )
+        caller = request_caller(request)
+        job_id = job_id_of_key(f"task {caller.uid} {task.id}")
+        job = await workloads.submit(spec, await owner_of(caller), job_id)
+        set_subject(request, f"{task.id} (job {job.id})", task.id, job.id)
+        await workloads.settle(job.id)
+        job = workloads.find(job.id)
+        is_assigned = job.phase is not Phase.QUEUED
+        return json_response(
+            TaskAssignment(
+                status="Assigned" if is_assigned else "Queued",
+                assigned_device=job.gpus[0] if job.gpus else None,
+                job=job.id,
+            )
+        )
+
+    @app.get("/orchestrator/metrics")
+    async def device_metrics(request: Request) -> Response:
+        job_by_gpu = {
+            uuid: job.id for job in workloads.job_table if job.is_live for uuid in job.gpus
+        }
+        devices = with_tasks(workloads.tasks.devices(workloads.snapshot), job_by_gpu)
+        queued = [job.id for job in workloads.job_table.held(Phase.QUEUED)]
+        return json_response(
+            OrchestratorStatus(
+                device_count=len(devices),
+                pending_tasks=[*workloads.tasks.pending, *queued],
+                devices=list(map(document_of_device, devices)),
+            )
+        )
+
+    app.explain(BadRequest, lambda error: error_response(str(error), 400, "bad-order"))
+    app.explain(TaskRefused, lambda error: error_response(str(error), 400, "bad-order"))

@@ -1,0 +1,435 @@
+"""Builds the migration service and registers its peer RPCs."""
+
+import random
+import secrets
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from cluster.base import system
+from cluster.base.errors import PeerFault
+from cluster.base.ids import WORK, NodeId
+from cluster.base.structs import replace
+from cluster.identity.chains import NodeIdentity
+from cluster.migration.destination import MigrationDestination
+from cluster.status.conditions import ConditionKind
+from esnode.base.clock import boottime_seconds, unix_seconds
+from esnode.base.state_file import StateFile
+from esnode.config import Config
+from esnode.control.conditions import ConditionMonitor
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.eviction import EvictionAuthorizer
+from esnode.control.executor import ActionExecutor
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.service import ClusterService
+from esnode.jobs.cluster.evacuation import drain_plan, power_gain
+from esnode.jobs.cluster.evacuation.blocked import BLOCKED_JOBS_RPC, BlockedJobs
+from esnode.jobs.cluster.evacuation.evacuation import Evacuator
+from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
+from esnode.jobs.cluster.queries.free_gpus import FreeGpus
+from esnode.jobs.cluster.queries.gpu_listing import GPU_LIST_RPC, GpuLister
+from esnode.jobs.cluster.queries.listing import LISTING, JobLister
+from esnode.jobs.cluster.queue.checkpoint_users import CHECKPOINT_USER_RPC, CheckpointUsers
+from esnode.jobs.cluster.queue.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
+from esnode.jobs.cluster.queue.feasibility import FEASIBILITY_RPC, FeasibilityChecker
+from esnode.jobs.cluster.queue.queue_exchange import QUEUE_RPC, QueueExchange
+from esnode.jobs.cluster.recovery.backup_sender import BackupSender
+from esnode.jobs.cluster.recovery.backup_store import BackupStore
+from esnode.jobs.cluster.recovery.backups import BACKUP_RPC, CLOSINGS_RPC
+from esnode.jobs.cluster.recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
+from esnode.jobs.cluster.recovery.recovery import BACKUPS_RPC, RecoveryPlanner
+from esnode.jobs.cluster.recovery.stranded import STRANDED_RPC, answer_stranded
+from esnode.jobs.cluster.service import MigrationService, why_closed
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.migration.admission import JobAdmission, LocalAccounts
+from esnode.jobs.migration.checkpoint_receiver import CheckpointReceiver
+from esnode.jobs.migration.checkpoint_sender import CheckpointSender
+from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
+from esnode.jobs.migration.checkpoints.fetch_state import RATE_BYTES_PER_SECOND_MIN, FetchSettings
+from esnode.jobs.migration.checkpoints.requests import CHECKPOINT_RPC, SECRET_BYTES
+from esnode.jobs.migration.checkpoints.server import CheckpointServer
+from esnode.jobs.migration.checkpoints.staging import StagingArea, StagingLimits
+from esnode.jobs.migration.inbound import InboundMigrations
+from esnode.jobs.migration.outbound import JOB
+from esnode.jobs.migration.outbound_manager import EXPIRED, OutboundManager
+from esnode.jobs.migration.ownership import JournalOwnership
+from esnode.jobs.migration.preflight import PREFLIGHT_RPC, PreflightServer
+from esnode.jobs.migration.replacement import READINESS_RPC, Replacer
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.placement.cluster_hooks import ClusterHooks
+from esnode.jobs.placement.local_scheduler import LocalScheduler
+from esnode.jobs.placement.own_report import user_of
+from esnode.power.node.controller import PowerController
+from esnode.power.node.job_moves import JobMoves
+
+if TYPE_CHECKING:
+    from cluster.node.host import MemberRpcHandler
+
+GIB = 1024**3
+
+
+def make_migration_service(
+    config: Config,
+    work: WorkloadManager,
+    cluster: ClusterService,
+    executor: ActionExecutor,
+    heat: ThermalMonitor,
+    power: PowerController,
+    state_folder: Path,
+    emit: Callable[[str, JobId, str], None],
+    monitor: ConditionMonitor | None = None,
+) -> MigrationService:
+    """Build the migration service, without I/O.
+
+    The parts are built in this order: checkpoint transfer, the receiving side, ownership and
+    backups, the sending side, the controllers that decide to move jobs, and the listings. Then the
+    local scheduler gets its view of the cluster, and the peer RPCs are registered.
+    """
+    local_scheduler = work.deps.scheduler
+    assert isinstance(local_scheduler, LocalScheduler)
+    peers = ClusterPeers(cluster, state_folder)
+    monitor = monitor or ConditionMonitor(
+        peers=peers, heat=heat, power=power, work=work, clock=boottime_seconds
+    )
+    checkpoint_receiver, checkpoint_sender, checkpoint_server = _checkpoint_transfer(
+        config, work, local_scheduler, peers, state_folder
+    )
+    inbound = _inbound(config, work, local_scheduler, peers, checkpoint_receiver, emit)
+    # The ownership monitor and the recovery planner need each other, hence the late binding.
+    recovery: RecoveryPlanner
+    ownership = OwnershipMonitor(
+        backup_of=lambda job: recovery.store.latest(job),
+        work=work,
+        peers=peers,
+        unix_clock=unix_seconds,
+        notify=emit,
+        roster=peers.roster,
+        is_state_outdated=lambda: bool(power.governor and power.governor.power.outdated),
+    )
+    backups, recovery = _backups(ownership, inbound.admission, peers, cluster)
+
+    def emit_outbound(kind: str, job: JobId, message: str) -> None:
+        if kind in ("moved", "placed"):
+            recovery.store.keep_migrated(job)
+        emit(kind, job, message)
+
+    outbound = OutboundManager(
+        work=work,
+        peers=peers,
+        clock=boottime_seconds,
+        unix_clock=unix_seconds,
+        checkpoint_of=checkpoint_sender,
+        notify=emit_outbound,
+    )
+    checker = FeasibilityChecker(inbound.admission, peers, is_sending=config.jobs_to_peers)
+    cluster.rpc_handlers[FEASIBILITY_RPC] = checker.answer
+    cluster.rpc_handlers[PREFLIGHT_RPC] = PreflightServer(inbound.admission).answer
+    exchange = QueueExchange(
+        work=work, scheduler=local_scheduler, peers=peers, clock=boottime_seconds
+    )
+    cluster.rpc_handlers[QUEUE_RPC] = exchange.answer
+    scheduler = ClusterScheduler(
+        queue=local_scheduler.queue,
+        wait_for_queue=exchange.wait_before_placing,
+        checker=checker,
+        work=work,
+        curves=local_scheduler.curves,
+        local_scheduler=local_scheduler,
+        peers=peers,
+        outbound=outbound,
+        clock=boottime_seconds,
+        unix_clock=unix_seconds,
+        rng=random.Random(secrets.randbits(64)),
+        why_closed=partial(why_closed, peers),
+    )
+    replacer = Replacer(
+        work=outbound.work,
+        peers=outbound.peers,
+        copies=outbound.copies,
+        is_leaving=lambda job: job in outbound.migrations,
+        unix_clock=unix_seconds,
+        notify=emit,
+    )
+    authorizer = EvictionAuthorizer(
+        executor, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
+    )
+    forecasts = JobMoves(power)
+    cluster.rpc_handlers[power_gain.ARRIVAL_RPC] = partial(
+        power_gain.answer_peer, scheduler, forecasts
+    )
+    evacuator = Evacuator(
+        forecasts=forecasts,
+        uncooled_gpus=lambda: [gpu.gpu for gpu in heat.decisions if gpu.is_limiting_exhausted],
+        work=outbound.work,
+        outbound=outbound,
+        scheduler=scheduler,
+        condition=monitor.poll,
+        rules=authorizer,
+        restarts=LocalRestarts(work, local_scheduler, authorizer),
+        is_enforcing=lambda: not executor.why_cannot_act("migration"),
+        clock=boottime_seconds,
+        unix_clock=unix_seconds,
+        history_file=StateFile(state_folder / "evacuations.json", list[float]),
+    )
+    blocked_jobs = BlockedJobs(
+        work=work,
+        held=lambda: [
+            migration
+            for migration in evacuator.held
+            if JobId(migration.job) not in outbound.migrations
+        ],
+        peers=peers,
+    )
+    listing = JobLister(
+        is_discovering=peers.is_discovering,
+        work=work,
+        peers=peers,
+        clock=boottime_seconds,
+        held_jobs=recovery.held_jobs,
+        curves=local_scheduler.curves,
+        uncapped_ratio=power.uncapped_draws.mean_ratio,
+        own_limit=power.limits.job_limit_watts,
+        limit_source=power.limit_source,
+    )
+    free_gpus = FreeGpus(
+        inbound.admission,
+        peers,
+        has_scheduler=config.scheduler != "none",
+        why_drained=partial(_scheduler_drain, monitor),
+        clock=boottime_seconds,
+    )
+    listing.gpu_counts = free_gpus.counts
+    gpus = GpuLister(listing, peers, availability=free_gpus.by_gpu)
+    migration = MigrationService(
+        outbound=outbound,
+        scheduler=scheduler,
+        evacuator=evacuator,
+        inbound=inbound,
+        receiver=checkpoint_receiver,
+        ownership=ownership,
+        replacer=replacer,
+        staying=blocked_jobs,
+        listing=listing,
+        peers=peers,
+        is_sending=config.jobs_to_peers,
+        backups=backups,
+        recovery=recovery,
+        gpus=gpus,
+        exchange=exchange,
+        _free_gpus=free_gpus,
+    )
+    _connect_queue(migration, exchange, peers)
+    checkpoint_users = CheckpointUsers(work, peers)
+    cluster.rpc_handlers[CHECKPOINT_USER_RPC] = checkpoint_users.answer
+    hooks = ClusterHooks(
+        peers_job_with_checkpoint=checkpoint_users.find_on_peers,
+        excluded_gpus=partial(_excluded_gpus, monitor),
+        why_held_back=migration.why_held_back,
+        speed_elsewhere=scheduler.pace_elsewhere,
+        power_shortfall=monitor.power_shortfall,
+        wait_reason=scheduler.wait_reason,
+        restore_checkpoint=checkpoint_receiver.lay_out,
+        wait_for_backup=backups.wait,
+        confirm_stop=backups.confirm_stop,
+        backup_of=backups.status,
+        peer_groups=exchange.fetch_groups,
+        wait_for_queue=exchange.wait_until_informed,
+        limits_of=lambda owner: peers.decrees().queue.limits_of(user_of(owner)),
+        is_migrating=lambda job: job.id in outbound.migrations,
+    )
+    local_scheduler.attach(hooks)
+    work.deps.attach(hooks)
+    cluster.rpc_handlers |= _rpc_handlers(inbound, ownership, replacer, blocked_jobs, listing)
+    cluster.rpc_handlers |= {CHECKPOINT_RPC: checkpoint_server.answer, GPU_LIST_RPC: gpus.answer}
+    cluster.rpc_handlers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
+        scheduler, requester, body, migration.plan_scheduler_drain
+    )
+    return migration
+
+
+def _connect_queue(
+    migration: MigrationService, exchange: QueueExchange, peers: ClusterPeers
+) -> None:
+    """Give the local scheduler's queue its view of the cluster."""
+    work = exchange.work
+    queue = exchange.scheduler.queue
+    queue.rules = lambda: peers.decrees().queue
+    queue.is_open = lambda: work.gate.is_open and not (work.error or why_closed(peers))
+    queue.is_informed = exchange.is_informed
+    queue.is_moving = lambda job: job in migration.outbound.migrations
+    queue.on_change = exchange.wake
+    if migration.is_sending:
+        queue.may_leave = migration.scheduler.may_claim_elsewhere
+        exchange.on_new_plan = migration.scheduler.follow_plan
+
+
+def _scheduler_drain(monitor: ConditionMonitor) -> str | None:
+    drains = (one for one in monitor.conditions if one.kind == ConditionKind.SCHEDULER_DRAINED)
+    return next((drain.text for drain in drains), None)
+
+
+def _backups(
+    ownership: OwnershipMonitor,
+    admission: JobAdmission,
+    peers: ClusterPeers,
+    cluster: ClusterService,
+) -> tuple[BackupSender, RecoveryPlanner]:
+    # A drained node starts no job, but can keep one until another node takes it.
+    admission = replace(admission, why_closed=lambda: "")
+    store = BackupStore(ownership=ownership, admission=admission, roster=peers.roster)
+    planner = RecoveryPlanner(store=store, admission=admission)
+    sender = BackupSender(work=ownership.work, peers=peers)
+
+    async def back_up(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        if WORK not in requester.roles:
+            raise PeerFault("the node's certificate does not allow it to run jobs")
+        return [await store.answer(requester.node_id, body)]
+
+    async def close_backups(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        if WORK not in requester.roles:
+            raise PeerFault("the node's certificate does not allow it to run jobs")
+        return [await store.answer_closings(requester.node_id, body)]
+
+    async def list_stranded(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return answer_stranded(ownership, body)
+
+    cluster.rpc_handlers[BACKUP_RPC] = back_up
+    cluster.rpc_handlers[CLOSINGS_RPC] = close_backups
+    cluster.rpc_handlers[BACKUPS_RPC] = lambda requester, body: planner.answer(body)
+    cluster.rpc_handlers[STRANDED_RPC] = list_stranded
+    return sender, planner
+
+
+def _excluded_gpus(monitor: ConditionMonitor) -> dict[str, str]:
+    """Return the GPUs that get no new jobs, with the reason."""
+    return {**monitor.heat.excluded_gpus(), **monitor.unusable_gpus()}
+
+
+def _inbound(
+    config: Config,
+    workloads: WorkloadManager,
+    local_scheduler: LocalScheduler,
+    peers: ClusterPeers,
+    receiver: CheckpointReceiver,
+    emit_event: Callable[[str, JobId, str], None],
+) -> InboundMigrations:
+    def why_not_accepting() -> str:
+        local_node = peers.own()
+        if local_node and local_node.has_expired:
+            return EXPIRED
+        return workloads.why_closed or why_closed(peers)
+
+    admission = JobAdmission(
+        work=workloads,
+        scheduler=local_scheduler,
+        account=LocalAccounts(own_uid=system.user_id(), name_of=_name_of),
+        takes=config.jobs_from_peers,
+        unix_clock=unix_seconds,
+        why_closed=why_not_accepting,
+        check_room=receiver.staging.check_room,
+    )
+    return InboundMigrations(
+        work=workloads,
+        scheduler=local_scheduler,
+        peers=peers,
+        arrivals=_destination(workloads, admission, peers, receiver),
+        clock=boottime_seconds,
+        unix_clock=unix_seconds,
+        why_closed=why_not_accepting,
+        admission=admission,
+        notify=emit_event,
+        fetch=receiver.fetch,
+    )
+
+
+def _checkpoint_transfer(
+    config: Config,
+    workloads: WorkloadManager,
+    local_scheduler: LocalScheduler,
+    peers: ClusterPeers,
+    state_folder: Path,
+) -> tuple[CheckpointReceiver, CheckpointSender, CheckpointServer]:
+    threads = DiskThreadPool()
+    limits = StagingLimits(
+        budget_bytes=config.checkpoint_budget_gib * GIB,
+        free_bytes_min=config.checkpoint_free_gib * GIB,
+    )
+    rate_mib = config.checkpoint_rate_mib_per_second
+    rate = max(RATE_BYTES_PER_SECOND_MIN, rate_mib * 1024**2) if rate_mib else None
+
+    receiver = CheckpointReceiver(
+        work=workloads,
+        peers=peers,
+        staging=StagingArea(state_folder, limits),
+        threads=threads,
+        clock=boottime_seconds,
+        unix_clock=unix_seconds,
+        rng=random.Random(secrets.randbits(64)),
+        kept_job=lambda job: local_scheduler.kept.get(job),
+        settings=FetchSettings(rate_bytes_per_second_max=rate),
+    )
+    server = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
+    return receiver, CheckpointSender(workloads, server, threads, receiver), server
+
+
+def _destination(
+    workloads: WorkloadManager,
+    admission: JobAdmission,
+    peers: ClusterPeers,
+    receiver: CheckpointReceiver,
+) -> MigrationDestination:
+    def own_id() -> NodeId | None:
+        peer = peers.own()
+        return None if peer is None else peer.node_id
+
+    return MigrationDestination(
+        own_id=own_id,
+        ownership=JournalOwnership(lambda: workloads.job_table, peers),
+        admission=admission,
+        progress_of=receiver.progress_of,
+    )
+
+
+def _rpc_handlers(
+    inbound: InboundMigrations,
+    ownership: OwnershipMonitor,
+    replacer: Replacer,
+    blocked_jobs: BlockedJobs,
+    listing: JobLister,
+) -> "dict[str, MemberRpcHandler]":
+    """Return the peer RPC handlers by kind."""
+
+    async def job(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [await inbound.answer_job(requester.node_id, body)]
+
+    async def machine(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [await inbound.answer_machine(body)]
+
+    async def owner(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [ownership.answer(body)]
+
+    async def readiness(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [await replacer.answer(body)]
+
+    async def blocked(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [blocked_jobs.answer(body)]
+
+    async def job_list(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [listing.answer(body)]
+
+    return {
+        JOB: job,
+        CAPACITY_RPC: machine,
+        OWNERSHIP_RPC: owner,
+        READINESS_RPC: readiness,
+        BLOCKED_JOBS_RPC: blocked,
+        LISTING: job_list,
+    }
+
+
+def _name_of(uid: int) -> str | None:
+    try:
+        return system.find_user(uid).pw_name
+    except KeyError:
+        return None

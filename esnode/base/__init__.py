@@ -1,0 +1,1 @@
+"""Clocks, logs, state files and parsers of input."""

@@ -1,0 +1,50 @@
+"""Keeps the values of a job's environment private."""
+
+import copy
+import re
+from typing import TypeVar
+
+from esnode.model.documents.jobs import JobDocument
+
+_SECRET_NAME = re.compile(
+    r"""
+    TOKEN(?!IZER|S|_PATH) | SECRET | PASSW | PASSPHRASE | PASSCODE | CREDENTIAL | WEBHOOK
+    | AUTH(?!OR(?!I[SZ])) | ^(BW|OP|LPASS|KEEPER)_SESSION(_|$)
+    | (API|ACCESS|PRIVATE|LICENSE|SSH|APP)_?KEY | CONN(ECTION)?_?STR | COOKIE | BEARER
+    | (?<!BY)(?<!COM)PASS$ | (^|_)(KEY|PAT|PW|CREDS?|DSN|JWT|SAS|OTP|LOGIN)\d*(_|$) | .PWD?$
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+_URL_WITH_USER = re.compile(r"://[^/\s]*@|^[^/\s:]+:[^/\s]+@")
+_SECRET_PARAMETER = re.compile(r"(?i)(^|[?&;\s])\w*(password|pwd|secret|token|key|sig)=")
+"""In a URL's query, in a connection string, or in a shell function."""
+_EXPANSION = re.compile(r"""[= ]"?[$`]""")
+"""In a function, `key=$1` and `Bearer $TOKEN` only refer to a value."""
+_FUNCTION_PREFIX = "BASH_FUNC_"
+_SECRET_FIELD = re.compile(r"""(?i)(password|secret|token)["']:|\bbearer\s\S""")
+_SERVICE_TOKEN = re.compile(
+    r"""(^|[\s="'])(sk-|hf_|gh[opsu]_|github_pat_|glpat-|nvapi-|xox.-|AKIA|AIza|eyJ)[\w.-]{16,}"""
+    r"""($|[\s;"'])"""
+)
+_PRIVATE_KEY = re.compile(r"PRIVATE\sKEY-----")
+_SECRET_VALUES = (_URL_WITH_USER, _SECRET_PARAMETER, _SECRET_FIELD, _SERVICE_TOKEN, _PRIVATE_KEY)
+HIDDEN = "(hidden)"
+_Job = TypeVar("_Job", bound=JobDocument)
+
+
+def is_secret(name: str, value: str) -> bool:
+    """Whether a variable looks like a credential, or an exported function seems to contain one."""
+    if name.startswith(_FUNCTION_PREFIX):
+        value = _EXPANSION.sub("$", value)
+    return bool(_SECRET_NAME.search(name)) or any(form.search(value) for form in _SECRET_VALUES)
+
+
+def without_values(job: _Job) -> _Job:
+    """Return a job's document with only the names of its variables: any value may be a secret."""
+    document: JobDocument = job
+    spec = document.get("spec")
+    if not spec or not spec.get("environment"):
+        return job
+    hidden = copy.copy(job)
+    hidden["spec"] = {**spec, "environment": dict.fromkeys(spec["environment"], HIDDEN)}
+    return hidden

@@ -1,0 +1,43 @@
+"""Says in one line what a submitted job gets."""
+
+import os
+
+from esnode.jobs.model.container_command import container_command
+from esnode.jobs.model.references import expanded_path
+from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.time_limits import parse_time_limit
+from esnode.jobs.model.user_limits import gpus_text
+from esnode.model.documents.jobs import JobDocument
+from esnode.views.text.queue import limit_text
+
+
+def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool) -> str:
+    """Name the GPUs, the time limit and the directory."""
+    gpus = gpus_text(spec.gpu_count)
+    if not spec.gpu_count:
+        gpus = "no GPU" if has_chosen_gpus else "no GPU (add --gpus 1)"
+    # The agent gives a job without a limit the longest that its user may have.
+    accepted = document.get("spec")
+    seconds = (
+        parse_time_limit(accepted.get("time_limit", 0)) if accepted else spec.time_limit_seconds
+    )
+    parts = [
+        f"gets {gpus}",
+        f"stops after {limit_text(seconds)}" if seconds else "has no time limit",
+        f"runs in {_directory(spec)}",
+    ]
+    if spec.log_copy_path:
+        path = expanded_path(spec.log_copy_path, document["id"], spec.name)
+        parts.append(f"logs to {_from_home(path)}")
+    return f"{spec.name} {', '.join(parts)}"
+
+
+def _directory(spec: JobSpec) -> str:
+    if container_command(spec.command):
+        return "its container"
+    return _from_home(spec.workdir) if spec.workdir else "a private directory"
+
+
+def _from_home(path: str) -> str:
+    home = os.path.expanduser("~")
+    return f"~{path.removeprefix(home)}" if f"{path}/".startswith(f"{home}/") else path

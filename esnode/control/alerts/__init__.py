@@ -1,0 +1,1 @@
+"""Delivers alerts to Alertmanager, webhooks and chat services."""

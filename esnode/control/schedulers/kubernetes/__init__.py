@@ -1,0 +1,1 @@
+"""The Kubernetes back end, and the client for the API server."""

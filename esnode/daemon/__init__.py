@@ -1,1 +1,0 @@
-"""Builds the agent from its configuration and runs its controllers."""

@@ -1,0 +1,1 @@
+"""Builds the cluster status document. No I/O."""

@@ -1,0 +1,1 @@
+"""What happened, and why: history, usage accounting and root causes."""

@@ -1,0 +1,275 @@
+"""The on-disk GPU usage of one node: an SQLite table with one row per consumer and hour.
+
+A *consumer* is a workload, `IDLE` or `UNOBSERVED`. The file also holds the *position*: an opaque
+record of how far the GPUs' energy counters are accounted. Usage and position are written in one
+transaction, so that a crash neither loses energy nor counts it twice. All calls block.
+
+The rollback journal, unlike a write-ahead log, allows reads on a full or read-only disk.
+"""
+
+import sqlite3
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import msgspec
+
+from esnode.insights.accounting.usage import (
+    FIELDS,
+    IDLE,
+    UNOBSERVED,
+    Bucket,
+    Consumer,
+    NodeEnergy,
+    Usage,
+    UsagePage,
+    UsageQuery,
+    UsageRow,
+)
+from esnode.insights.history.database import transaction
+
+FILE_NAME = "usage.sqlite3"
+_DAMAGED_NAME = f"{FILE_NAME}.damaged"
+DAMAGED = f"{FILE_NAME} was damaged, and was renamed to .damaged"
+FORMAT_VERSION = 1
+HOURS_MAX = 90 * 24
+"""Counts recorded hours, so that a wrong clock deletes nothing."""
+BYTES_MAX = 64 * 1024**2
+PAGE_ROWS = 1000
+"""At most 7 MB with the longest names; a peer's answer may have 16 MiB."""
+_KEY = "kind, id, hour, user, currency"
+_SCHEMA = f"""
+PRAGMA auto_vacuum = FULL;
+BEGIN IMMEDIATE;
+CREATE TABLE usage (
+    hour INTEGER, kind TEXT, id TEXT, name TEXT, user TEXT, currency TEXT,
+    {", ".join(f"{name} REAL NOT NULL DEFAULT 0" for name in FIELDS)},
+    PRIMARY KEY ({_KEY})
+) WITHOUT ROWID;
+CREATE INDEX usage_hour ON usage (hour);
+CREATE TABLE position (id INTEGER PRIMARY KEY, data BLOB NOT NULL);
+PRAGMA user_version = {FORMAT_VERSION};
+COMMIT;
+"""
+_INCREMENTS = ", ".join(f"{name} = {name} + excluded.{name}" for name in FIELDS)
+_ADD = f"""
+INSERT INTO usage (hour, kind, id, name, user, currency, {", ".join(FIELDS)})
+VALUES ({", ".join("?" * (6 + len(FIELDS)))})
+ON CONFLICT ({_KEY}) DO UPDATE SET {_INCREMENTS}
+"""
+_NODE_SCHEMA = """
+CREATE TABLE IF NOT EXISTS node_energy (
+    hour INTEGER PRIMARY KEY, joules REAL, estimated_joules REAL
+)
+"""
+"""Added on demand, because a file of 0.3.0 has the same format version without this table."""
+_ADD_NODE = """
+INSERT INTO node_energy VALUES (?, ?, ?) ON CONFLICT (hour) DO UPDATE SET
+joules = joules + excluded.joules, estimated_joules = estimated_joules + excluded.estimated_joules
+"""
+_SET_ACCOUNT = "UPDATE usage SET account = ? WHERE kind = ? AND id = ? AND account = ''"
+_IN_CURRENCY = {  # energy that was priced in another currency counts as not priced
+    "cost": "cost * (currency = :currency)",
+    "unpriced_joules": "CASE currency WHEN :currency THEN unpriced_joules ELSE joules END",
+}
+_CATEGORY = f"CASE WHEN kind IN ('{IDLE}', '{UNOBSERVED}') THEN kind ELSE '' END"
+_GROUPS = {"job": "kind, id", "user": f"{_CATEGORY}, user", "account": f"{_CATEGORY}, {{account}}"}
+"""The two SQL expressions to group by, for each `UsageQuery.by`. They must match
+`UsageQuery.group_of`.
+"""
+
+
+class StoreError(Exception):
+    """The file cannot be read or written. The message says why."""
+
+
+class UsageLost(StoreError):
+    """The stored usage is gone. The next write starts a new file."""
+
+
+class UsageStore:
+    """One node's usage file. One thread at a time may call it.
+
+    Each call opens the file anew, so a deleted or damaged file is noticed and reported as
+    `UsageLost`. New columns and tables are added on demand, and older agents ignore them, so the
+    format version need not change.
+    """
+
+    def __init__(self, folder: Path, bytes_max: int = BYTES_MAX) -> None:
+        self._path = folder.absolute() / FILE_NAME
+        self._bytes_max = bytes_max
+        self._pruned_hour: int | None = None
+        self._has_tables = False
+
+    def damaged_unix_seconds(self) -> float | None:
+        """Return when the file that was set aside was last written; None if there is none."""
+        try:
+            return self._path.with_name(_DAMAGED_NAME).stat().st_mtime
+        except OSError:
+            return None
+
+    def position(self) -> bytes | None:
+        """Return the position that the last `add` stored."""
+        with self._open() as db:
+            row = db and db.execute("SELECT data FROM position").fetchone()
+            return bytes(row[0]) if row else None
+
+    def add(
+        self,
+        usage: Mapping[Bucket, Usage],
+        position: bytes,
+        *,
+        renamed: Mapping[tuple[str, str], Consumer] | None = None,
+        node_energy: Mapping[int, NodeEnergy] | None = None,
+        accounts: Mapping[tuple[str, str], str] | None = None,
+    ) -> None:
+        """Add usage and replace the position, both or neither, and delete the oldest hours.
+
+        `renamed` moves the stored rows of a kind and ID to a consumer. `node_energy` is by hour.
+        """
+        rows = (
+            (bucket.hour, *bucket.consumer, bucket.currency, *msgspec.structs.astuple(amounts))
+            for bucket, amounts in usage.items()
+        )
+        with self._open(create=True) as db:
+            assert db is not None
+            with transaction(db):
+                # Adding columns is safe, because older agents name every column that they use.
+                for name in _missing_columns(db):
+                    db.execute(f"ALTER TABLE usage ADD COLUMN {name} REAL NOT NULL DEFAULT 0")
+                for key, consumer in (renamed or {}).items():
+                    _rename(db, key, consumer)
+                db.executemany(_ADD, rows)
+                if accounts and _missing_columns(db, ["account"]):
+                    db.execute("ALTER TABLE usage ADD COLUMN account TEXT NOT NULL DEFAULT ''")
+                for key, account in (accounts or {}).items():
+                    db.execute(_SET_ACCOUNT, (account, *key))
+                db.execute(_NODE_SCHEMA)
+                for hour, energy in (node_energy or {}).items():
+                    db.execute(_ADD_NODE, (hour, energy.joules, energy.estimated_joules))
+                db.execute("REPLACE INTO position VALUES (0, ?)", (position,))
+                self._prune(db)
+
+    def page(self, query: UsageQuery, currency: str) -> UsagePage:
+        """Return the sums of the next groups, in the order of their keys."""
+        group = _GROUPS.get(query.by, f"{_CATEGORY}, ''")
+        # A unary plus stops SQLite from using the index on `hour`. A page of jobs is then read
+        # along the primary key, which is already in page order.
+        hour = "+hour" if query.by == "job" else "hour"
+        sql = f"""
+            SELECT {group}, IFNULL(MAX(NULLIF(name, id)), MAX(name)), MAX(user), {{sums}}
+            FROM usage WHERE {hour} >= :start AND {hour} < :stop AND :job IN ('', id, name)
+                {f"AND ({group}) > (:kind, :key)" if query.after else ""}
+            GROUP BY 1, 2 ORDER BY 1, 2 LIMIT {PAGE_ROWS}
+        """
+        kind, key = query.after or ("", "")
+        values = {"start": query.hours.start, "stop": query.hours.stop, "job": query.job}
+        values |= {"currency": currency, "kind": kind, "key": key}
+        with self._open() as db:
+            if db is None:
+                return UsagePage()
+            terms = _IN_CURRENCY | dict.fromkeys(_missing_columns(db), "0")
+            sums = ", ".join(f"TOTAL({terms.get(name, name)})" for name in FIELDS)
+            account = "''" if _missing_columns(db, ["account"]) else "account"
+            found = db.execute(sql.format(sums=sums, account=account), values).fetchall()
+            return UsagePage(
+                rows=[
+                    UsageRow(Consumer(kind, key, name, user), Usage(*totals))
+                    for kind, key, name, user, *totals in found
+                ],
+                last=found[-1][:2] if len(found) == PAGE_ROWS else None,
+                first_hour=db.execute("SELECT MIN(hour) FROM usage").fetchone()[0],
+                node_energy=_node_energy(db, query.hours),
+            )
+
+    def _prune(self, db: sqlite3.Connection) -> None:
+        """Delete the oldest hours beyond `HOURS_MAX`, and beyond the size limit."""
+        (newest,) = db.execute("SELECT MAX(hour) FROM usage").fetchone()
+        if newest != self._pruned_hour:
+            # Not a subquery: some SQLite versions return a row there for too large an offset.
+            hours = "SELECT DISTINCT hour FROM usage ORDER BY hour DESC LIMIT 1 OFFSET ?"
+            if expired := db.execute(hours, (HOURS_MAX,)).fetchone():
+                db.execute("DELETE FROM usage WHERE hour <= ?", expired)
+            self._pruned_hour = newest
+        db.execute(
+            "DELETE FROM node_energy WHERE hour NOT IN "
+            f"(SELECT hour FROM node_energy ORDER BY hour DESC LIMIT {HOURS_MAX})"
+        )
+        while _used_bytes(db) > self._bytes_max:
+            deleted = db.execute("DELETE FROM usage WHERE hour = (SELECT MIN(hour) FROM usage)")
+            if not deleted.rowcount:
+                break
+
+    @contextmanager
+    def _open(self, *, create: bool = False) -> Iterator[sqlite3.Connection | None]:
+        """Yield None if nothing is stored yet. A damaged file is set aside."""
+        try:
+            is_empty = not (self._path.exists() and self._path.stat().st_size)
+            # The file had tables at the last access, so usage has been lost since.
+            if self._has_tables and is_empty and self._path.parent.exists():
+                self._has_tables = False
+                raise UsageLost(f"{FILE_NAME} was deleted or emptied")
+            if create and not self._path.exists():
+                self._path.touch(mode=0o600)
+            if not self._path.exists():
+                yield None
+                return
+
+            # `mode=rw` keeps SQLite from creating the file. `user_version` is 0 without tables.
+            uri = f"{self._path.as_uri()}?mode=rw"
+            with closing(sqlite3.connect(uri, uri=True, isolation_level=None)) as db:
+                (version,) = db.execute("PRAGMA user_version").fetchone()
+                if version > FORMAT_VERSION:
+                    raise StoreError(f"{FILE_NAME} has format {version}, from a newer esnode")
+                if create and not version:
+                    db.executescript(_SCHEMA)
+                db.executescript("PRAGMA temp_store = MEMORY; PRAGMA synchronous = NORMAL")
+                self._has_tables = bool(create or version)
+                yield db if self._has_tables else None
+        except OSError as error:
+            raise StoreError(f"{FILE_NAME}: {error.strerror}") from None
+        except sqlite3.Error as error:
+            # The low byte of an extended result code is the primary code.
+            code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+            if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB) and self._set_aside():
+                self._has_tables = False
+                raise UsageLost(DAMAGED) from None
+            raise StoreError(f"{FILE_NAME}: {error}") from None
+
+    def _set_aside(self) -> bool:
+        try:
+            self._path.replace(self._path.with_name(_DAMAGED_NAME))
+        except OSError:
+            return False
+        return True
+
+
+def _missing_columns(db: sqlite3.Connection, names: Sequence[str] = FIELDS) -> list[str]:
+    """Return the fields that are newer than the file."""
+    present = {name for _, name, *_ in db.execute("PRAGMA table_info(usage)")}
+    return [name for name in names if name not in present]
+
+
+def _rename(db: sqlite3.Connection, key: tuple[str, str], consumer: Consumer) -> None:
+    """Move the rows that were stored before the job's name was known."""
+    where = "FROM usage WHERE kind = ? AND id = ? AND (id != ? OR name = id)"
+    values = (*key, consumer.id)
+    rows = db.execute(f"SELECT hour, currency, {', '.join(FIELDS)} {where}", values).fetchall()
+    db.execute(f"DELETE {where}", values)
+    db.executemany(_ADD, ((hour, *consumer, *rest) for hour, *rest in rows))
+
+
+def _node_energy(db: sqlite3.Connection, hours: range) -> NodeEnergy | None:
+    if not db.execute("SELECT 1 FROM sqlite_master WHERE name = 'node_energy'").fetchone():
+        return None
+    sql = "SELECT SUM(joules), SUM(estimated_joules) FROM node_energy WHERE hour >= ? AND hour < ?"
+    joules, estimated_joules = db.execute(sql, (hours.start, hours.stop)).fetchone()
+    return None if joules is None else NodeEnergy(joules, estimated_joules)
+
+
+def _used_bytes(db: sqlite3.Connection) -> int:
+    pages, free_pages, page_bytes = (
+        int(db.execute(f"PRAGMA {name}").fetchone()[0])
+        for name in ("page_count", "freelist_count", "page_size")
+    )
+    return (pages - free_pages) * page_bytes

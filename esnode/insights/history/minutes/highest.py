@@ -1,0 +1,73 @@
+"""Compares the recorded draw of each power domain with each of its bounds."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+
+from esnode.insights.history.minutes import series
+from esnode.insights.history.query import Point
+from esnode.insights.history.series import split_key
+from esnode.model.documents.history import HighestDraw
+
+METRICS = (
+    series.MINUTE_DRAW,
+    series.PARTIAL_DRAW,
+    series.BOUND,
+    series.HIGHEST_DRAW,
+    series.PEAK,
+)
+_Values = Mapping[int, float]
+"""By Unix milliseconds."""
+
+
+def highest_draws(stored: Iterable[tuple[str, Iterable[Point]]]) -> Iterator[HighestDraw]:
+    """Yield the sample that came closest to each bound, from the series of `METRICS`."""
+    domains: dict[str, dict[str, _Values]] = defaultdict(lambda: defaultdict(dict))
+    for key, points in stored:
+        name, labels = split_key(key)
+        domains[labels.get("domain", "")][name] = dict(points)
+    for domain, values in domains.items():
+        partial = values[series.PARTIAL_DRAW]
+        minutes = {**partial, **values[series.MINUTE_DRAW]}
+        yield from _highest(domain, "budget", minutes, values[series.BOUND], partial)
+        yield from _highest(
+            domain, "peak", values[series.HIGHEST_DRAW], values[series.PEAK], partial
+        )
+
+
+def _highest(
+    domain: str, bound: str, draws: _Values, bounds: _Values, partial: _Values
+) -> Iterator[HighestDraw]:
+    times = sorted(draws.keys() & bounds.keys())
+    if not times:
+        return
+    at_ms = max(times, key=lambda at_ms: draws[at_ms] / max(1.0, bounds[at_ms]))
+    yield {
+        "domain": domain,
+        "bound": bound,
+        "at_ms": at_ms,
+        "draw_watts": round(draws[at_ms]),
+        "bound_watts": round(bounds[at_ms]),
+        "is_draw_complete": at_ms not in partial,
+        "recorded_minutes": len(times),
+        "partial_minutes": sum(at_ms in partial for at_ms in times),
+        "over_minutes": sum(draws[at_ms] > bounds[at_ms] for at_ms in times),
+    }
+
+
+def merge(records: Iterable[HighestDraw]) -> list[HighestDraw]:
+    """Combine the records of a rack's nodes, each of which lacks the time that it was down.
+
+    Their minutes overlap, so each count is the highest of any node, and not a sum.
+    """
+    groups: dict[tuple[str, str], list[HighestDraw]] = defaultdict(list)
+    for record in records:
+        groups[record["domain"], record["bound"]].append(record)
+    merged = []
+    for _, group in sorted(groups.items()):
+        highest = max(group, key=lambda one: one["draw_watts"] / max(1, one["bound_watts"])).copy()
+        longest = max(group, key=lambda one: one["recorded_minutes"])
+        highest["recorded_minutes"] = longest["recorded_minutes"]
+        highest["partial_minutes"] = longest["partial_minutes"]
+        highest["over_minutes"] = max(one["over_minutes"] for one in group)
+        merged.append(highest)
+    return merged

@@ -1,0 +1,143 @@
+"""Persists this node's timeline events in two rotating files, and queries the cluster's.
+
+The timeline is the list of notable changes, such as a job's start or a peer's failure.
+`ClusterEvents` holds this node's recent events in memory, each with an increasing `id`.
+"""
+
+import json
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import chain
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+
+from cluster.identity.chains import NodeIdentity
+from esnode.base.documents import Document
+from esnode.base.json_lines import append_lines
+from esnode.base.thread_pools import thread_pool
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.events import ClusterEvents
+from esnode.federation.fanout import ask_all, json_parts
+from esnode.insights.history.timeline import (
+    Event,
+    EventFilter,
+    NodeTimeline,
+    attributed,
+    merge,
+)
+from esnode.model.documents.events import ClusterEvent
+
+log = structlog.get_logger("esnode.history")
+
+RPC = "timeline"
+FILE_NAME = "timeline.jsonl"
+FILE_BYTES_MAX = 4 * 1024**2
+CLUSTER_EVENTS_MAX = 20_000
+"""Shared among the nodes of a query, to bound this agent's memory."""
+REASON_CHARACTERS_MAX = 1000
+RETRY_SECONDS = 5.0
+
+
+class TimelineLog:
+    """The durable copy of `ClusterEvents`.
+
+    `run` appends new events to the file. `local` reads the file and the unwritten events under the
+    same lock, so that a query sees each event once. `cluster` merges the answers of all nodes.
+    """
+
+    def __init__(self, folder: Path, events: ClusterEvents, peers: ClusterPeers) -> None:
+        self._path = folder / FILE_NAME
+        self._events = events
+        self._peers = peers
+        self._written_id = 0
+        self._files = trio.Lock()
+        self._querying = trio.Lock()
+
+    async def run(self) -> None:
+        """Append events as they occur. While the disk fails, they wait in memory."""
+        logged_error = ""
+        while new_events := await self._events.newer(self._written_id):
+            lines = b"".join(msgspec.json.encode(event) + b"\n" for event in _to_events(new_events))
+            write = partial(append_lines, self._path, lines, fsync=False, bytes_max=FILE_BYTES_MAX)
+            try:
+                async with self._files:
+                    await trio.to_thread.run_sync(
+                        write, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                    )
+                    self._written_id = int(str(new_events[-1]["id"]))
+                    logged_error = ""
+            except OSError as error:
+                if str(error) != logged_error:
+                    logged_error = str(error)
+                    log.warning("timeline_not_persisted", detail=logged_error)
+                await trio.sleep(RETRY_SECONDS)
+
+    async def local(self, wanted: EventFilter) -> NodeTimeline:
+        """Return this node's matching events."""
+        async with self._files:
+            unwritten = _to_events(self._events.after(self._written_id))
+            events = chain(self._stored(), unwritten)
+            return await trio.to_thread.run_sync(
+                _select,
+                events,
+                wanted,
+                self._peers.own_name(),
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
+            )
+
+    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        """Serve a peer's query."""
+        return json_parts(await self.local(msgspec.json.decode(request, type=EventFilter)))
+
+    async def cluster(self, wanted: EventFilter) -> Document:
+        """Merge the timelines of all nodes, and name the nodes whose events are missing."""
+        members = self._peers.members()
+        if not (wanted.node or wanted.job):
+            share = max(10, CLUSTER_EVENTS_MAX // (len(members) + 1))
+            wanted = msgspec.structs.replace(wanted, limit=min(wanted.limit, share))
+        async with self._querying:
+            replies, unreachable = await ask_all(
+                self._peers, members, RPC, msgspec.json.encode(wanted), NodeTimeline
+            )
+            timelines = {peer.name: reply for peer, reply in replies}
+            timelines[self._peers.own_name()] = await self.local(wanted)
+            events = await trio.to_thread.run_sync(
+                merge, {node: timeline.events for node, timeline in timelines.items()}
+            )
+        return {
+            "events": events,
+            "nodes": sorted(timelines),
+            "unreachable": unreachable,
+            "truncated": sorted(node for node in timelines if timelines[node].is_truncated),
+        }
+
+    def _stored(self) -> Iterator[Event]:
+        decoder = msgspec.json.Decoder(Event)
+        for path in (self._path.with_name(f"{FILE_NAME}.1"), self._path):
+            with suppress(OSError), path.open("rb") as file:
+                for line in file:
+                    with suppress(msgspec.DecodeError, ValueError):  # torn by a crash
+                        yield decoder.decode(line)
+
+
+def _to_events(documents: Sequence[ClusterEvent]) -> Iterator[Event]:
+    for document in documents:
+        shortened = document | {"reason": str(document["reason"])[:REASON_CHARACTERS_MAX]}
+        # File and process names can hold bytes that are not UTF-8.
+        text = json.dumps(shortened, ensure_ascii=False).encode(errors="replace")
+        if not (event := msgspec.json.decode(text, type=Event)).is_first_contact:
+            yield event
+
+
+def _select(events: Iterable[Event], event_filter: EventFilter, node: str) -> NodeTimeline:
+    matching = filter(event_filter.matches, (attributed(event, node) for event in events))
+    newest = list(deque(matching, maxlen=event_filter.limit + 1))
+    return NodeTimeline(
+        events=newest[-event_filter.limit :], is_truncated=len(newest) > event_filter.limit
+    )

@@ -1,0 +1,184 @@
+"""Preview a drain: where each job of a node would go, and which work would block the drain.
+
+The node in question computes the plan, because only it has the job specifications. Nothing is
+reserved or stopped, so a real drain can still be refused by a destination.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed, PeerFault
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.identity.chains import NodeIdentity
+from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
+from esnode.federation.peers import PeerRequestFailed
+from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
+from esnode.jobs.cluster.queue.node_selection import rank
+from esnode.jobs.inventory.holders import describe_holders
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.migration.replicas import may_overlap, original_of
+from esnode.jobs.model.job import Job
+from esnode.jobs.placement.rules.filters import apply_allocation, fit
+from esnode.jobs.placement.rules.machine import NodeCapacity
+from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.readings.snapshot import Snapshot
+
+if TYPE_CHECKING:
+    from esnode.jobs.inventory.workloads import Workload
+
+REQUEST = "drain-plan"
+JOBS_MAX = 100
+"""Jobs planned per node. Any further jobs are reported together, as blocked."""
+_FORMAT = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrainStep:
+    """What a drain would do with one job, or with a GPU process that esnode does not manage."""
+
+    job: str = ""
+    name: str
+    destination: str = ""
+    """Node name; empty if the work cannot move."""
+    detail: str
+    is_external: bool = False
+    """The step is a GPU that work outside esnode and its scheduler uses."""
+
+
+# In the functions below, `scheduled` plans the work of an external scheduler, if there is one.
+SchedulerPlan = Callable[[], Awaitable[tuple[list[DrainStep], set[str]]]]
+"""Returns the steps for Slurm jobs or pods, and the UUIDs of their GPUs."""
+
+
+async def plan_drain(
+    scheduler: ClusterScheduler, node: NodeId, scheduled: SchedulerPlan | None = None
+) -> list[DrainStep]:
+    """The drain plan of any node.
+
+    Raises:
+        PeerRequestFailed: the node does not answer or cannot compute a plan.
+    """
+    local_node = scheduler.peers.own()
+    try:
+        if local_node is not None and local_node.node_id == node:
+            return await _plan_local(scheduler, scheduled)
+        answer = await scheduler.peers.ask(node, REQUEST, encode_document((_FORMAT,)))
+        match decode_document(answer):
+            case (1, tuple(rows), *_):
+                return [_read_step(row) for row in rows]
+            case _:
+                raise Malformed("malformed drain plan")
+    except (Malformed, PeerFault) as error:
+        raise PeerRequestFailed(str(error)) from None
+
+
+async def answer_peer(
+    scheduler: ClusterScheduler,
+    asker: NodeIdentity,
+    body: bytes,
+    scheduled: SchedulerPlan | None = None,
+) -> Iterable[bytes]:
+    """Send this node's drain plan to a peer."""
+    rows = tuple(
+        (
+            step.job,
+            step.name,
+            step.destination,
+            step.detail[:REASON_CHARACTERS_MAX],
+            step.is_external,
+        )
+        for step in await _plan_local(scheduler, scheduled)
+    )
+    return [encode_document((_FORMAT, rows))]
+
+
+def _read_step(row: object) -> DrainStep:
+    match row:
+        case (str(job), str(name), str(destination), str(detail), bool(is_external), *_):
+            job, name, destination, detail = map(printable, (job, name, destination, detail))
+            return DrainStep(
+                job=job,
+                name=name,
+                destination=destination,
+                detail=detail,
+                is_external=is_external,
+            )
+        case _:
+            raise Malformed("malformed drain plan")
+
+
+async def _plan_local(
+    scheduler: ClusterScheduler, scheduled: SchedulerPlan | None
+) -> list[DrainStep]:
+    job_table = scheduler.work.job_table
+    snapshot = scheduler.work.snapshot
+    if snapshot is None or scheduler.work.error:
+        raise PeerFault(scheduler.work.error or "the agent is still starting")
+    steps, planned_gpus = await scheduled() if scheduled else ([], set())
+    steps += _plan_external(scheduler.work, snapshot, planned_gpus)
+    jobs = [
+        job
+        for job in job_table.held(*OWNED_PHASES, Phase.HANDED)
+        if original_of(job, job_table) is None
+    ]
+    jobs.sort(key=lambda job: (not job.is_live, job.id))
+    filled: dict[str, NodeCapacity] = {}
+    steps += [await _plan_job(scheduler, job, filled) for job in jobs[:JOBS_MAX]]
+    if len(jobs) > JOBS_MAX:
+        detail = f"not checked; a dry run covers {JOBS_MAX} jobs per node"
+        steps.append(DrainStep(name=f"{len(jobs) - JOBS_MAX} more jobs", detail=detail))
+    return steps
+
+
+def _plan_external(
+    work: WorkloadManager, snapshot: Snapshot, planned_gpus: set[str]
+) -> list[DrainStep]:
+    """Return a step for each GPU whose holders no drain can move."""
+    holders: dict[str, list[Workload]] = {gpu.uuid: [] for gpu in snapshot.gpus}
+    for workload in work.inventory.workloads(snapshot):
+        for uuid in workload.gpus:
+            if not (workload.job or uuid in planned_gpus or work.others.is_remnant(workload, uuid)):
+                holders.setdefault(uuid, []).append(workload)
+    indices = {gpu.uuid: gpu.index for gpu in snapshot.gpus if gpu.index is not None}
+    return [
+        DrainStep(
+            name=f"GPU {indices.get(uuid, uuid)}",
+            detail=f"in use outside esnode: {describe_holders(workloads, uuid)}",
+            is_external=True,
+        )
+        for uuid, workloads in holders.items()
+        if workloads
+    ]
+
+
+async def _plan_job(
+    scheduler: ClusterScheduler, job: Job, filled: dict[str, NodeCapacity]
+) -> DrainStep:
+    """Choose a destination, and charge the job to it in `filled` so no GPU is counted twice."""
+    if reason := scheduler.outbound.refusal_reason(job):
+        return DrainStep(job=job.id, name=job.name, detail=reason)
+    request = scheduler.curves.request_of(job)
+    now = scheduler.unix_clock()
+    # `gate_reason` says why a node accepts no job of this owner, so `filled` cannot supply it.
+    machines = {
+        machine.node: replace(filled.get(machine.node, machine), gate_reason=machine.gate_reason)
+        for machine in await scheduler.destinations(job)
+    }
+    options = rank(request, None, list(machines.values()), now)
+    if not options or options[0].score is None:
+        reasons = "".join(f"; {option.name}: {option.reason}" for option in options[:3])
+        return DrainStep(job=job.id, name=job.name, detail=f"no other node can run it{reasons}")
+    best = machines[options[0].node]
+    filled[best.node] = apply_allocation(request, best, fit(request, best), now)
+    effect = effect_of_move(scheduler.work, job)
+    return DrainStep(job=job.id, name=job.name, destination=best.shown, detail=effect)
+
+
+def effect_of_move(work: WorkloadManager, job: Job) -> str:
+    """Say what a move to another node would do to a job's work."""
+    loss = work.stop_loss(job)
+    if loss is None:
+        return "still queued"
+    return "a replacement starts first" if may_overlap(job) else loss.effect

@@ -1,0 +1,64 @@
+"""Finds a user's job, on any node, that still needs a checkpoint directory.
+
+The runs of a sweep start in one directory. With one `--checkpoint`, a later run would resume from
+an earlier run's files, and succeed with a wrong result.
+"""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from cluster.base.errors import Malformed
+from cluster.identity.chains import NodeIdentity
+from esnode.federation.fanout import ask_peers, json_parts
+from esnode.federation.peers import MigrationPeers
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.conflicts import checkpoint_directory, job_with_checkpoint
+from esnode.jobs.model.ids import is_job_id
+from esnode.jobs.model.job import Owner
+from esnode.jobs.model.spec import JobSpec
+
+CHECKPOINT_USER_RPC = "job-checkpoint-user/1"
+_NODE_SECONDS = 2.0
+_ALL_SECONDS = 4.0
+
+
+class _Request(msgspec.Struct, frozen=True):
+    directory: str
+    uid: int
+
+
+class _Response(msgspec.Struct, frozen=True):
+    job: str = ""
+
+
+class CheckpointUsers:
+    """Both sides of the request. A peer that does not answer counts as having no such job."""
+
+    def __init__(self, work: WorkloadManager, peers: MigrationPeers) -> None:
+        self._work = work
+        self._peers = peers
+
+    async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        """Serve a peer's request. Raises `Malformed`."""
+        try:
+            request = msgspec.json.decode(body, type=_Request)
+        except (msgspec.DecodeError, ValueError, RecursionError):
+            raise Malformed("malformed request for a checkpoint's job") from None
+        return json_parts(
+            _Response(job_with_checkpoint(self._work.job_table, request.directory, request.uid))
+        )
+
+    async def find_on_peers(self, spec: JobSpec, owner: Owner) -> str:
+        """Return the ID of a peer's job with the same checkpoint directory; empty if none."""
+        replies = await ask_peers(
+            self._peers,
+            self._peers.others(),
+            CHECKPOINT_USER_RPC,
+            msgspec.json.encode(_Request(checkpoint_directory(spec), owner.uid)),
+            msgspec.json.Decoder(_Response).decode,
+            node_seconds=_NODE_SECONDS,
+            all_seconds=_ALL_SECONDS,
+        )
+        jobs = (reply.job for reply in replies.values() if isinstance(reply, _Response))
+        return next(filter(is_job_id, jobs), "")

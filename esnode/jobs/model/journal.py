@@ -1,0 +1,105 @@
+"""The write-ahead journal of jobs.
+
+Invariant: `table` shows only what a restarted agent would read back. Writes are serialized, and
+`add` either persists its records or has no effect. A torn tail is truncated and reported. An
+inconsistent or newer-format journal is left untouched, and no job starts.
+"""
+
+import contextlib
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import trio
+
+from cluster.base.durable import RecordLog, StorageError
+from esnode.jobs.model.job import InvalidJobTransition
+from esnode.jobs.model.records import AnyRecord, BadRecord, decode_record, encode_record
+from esnode.jobs.model.state import JobTable
+
+FOLDER = "jobs"
+"""In the state folder."""
+NAME = "journal.log"
+KIND = "jobs"
+COMPACT_RECORDS = 5000
+_ADVICE = (
+    "no job can start; restore the file, or move it away, which discards its jobs and kills the "
+    "running ones"
+)
+
+
+class JournalUnusable(Exception):
+    """The journal is unreadable or inconsistent."""
+
+
+class JobJournal:
+    """A node's job journal and the state replayed from it."""
+
+    def __init__(self, state_folder: Path, unix_clock: Callable[[], float]) -> None:
+        self.folder = state_folder / FOLDER
+        self.path = self.folder / NAME
+        self.table = JobTable()
+        """Reflects persisted records only."""
+        self._unix_clock = unix_clock
+        self._file = RecordLog(self.path, KIND, _ADVICE)
+        self._records_count = 0
+        self._write_lock = trio.Lock()
+        self._thread = trio.CapacityLimiter(1)
+        """Libraries can exhaust the default pool, for example with hung DNS lookups."""
+
+    def load(self) -> str:
+        """Replay the journal (blocking); return a warning if its tail was truncated.
+
+        Raises:
+            JournalUnusable: no job may be started.
+        """
+        try:
+            self.folder.mkdir(mode=0o711, exist_ok=True)
+            if self.folder.stat().st_mode & 0o777 == 0o700:  # created under the service's umask
+                self.folder.chmod(0o711)  # other users' jobs must reach their directories
+            self._file = RecordLog(self.path, KIND, _ADVICE)
+            # A lost record could be an ownership transfer.
+            stored = self._file.load(may_lose_records=False)
+            records = [decode_record(data) for data in stored.records if data]
+            self.table = JobTable(records)
+        except OSError as error:
+            raise JournalUnusable(f"{self.folder}: {error.strerror}") from None
+        except StorageError as error:
+            raise JournalUnusable(str(error)) from None
+        except (BadRecord, InvalidJobTransition) as error:
+            raise JournalUnusable(f"{self.path}: is inconsistent ({error}): {_ADVICE}") from None
+        self._records_count = len(records)
+        if not stored.cut_bytes:
+            return ""
+        return f"{self.path}: truncated a damaged tail of {stored.cut_bytes} bytes, saved as .cut"
+
+    async def add(self, *records: AnyRecord) -> None:
+        """Persist records together, then apply them. The write is shielded from cancellation.
+
+        Raises:
+            InvalidJobTransition: a record is inconsistent; nothing was written.
+            StorageError: the write failed; nothing changed.
+        """
+        await self.add_made(lambda: records)
+
+    async def add_made(self, make: Callable[[], Sequence[AnyRecord]]) -> None:
+        """Like `add`, but build the records under the write lock. Errors from `make` propagate."""
+        async with self._write_lock:
+            records = make()
+            if records:
+                self.table.check(*records)
+            with trio.CancelScope(shield=True):
+                data = list(map(encode_record, records))
+                await trio.to_thread.run_sync(self._file.append, data, limiter=self._thread)
+            for record in records:
+                self.table.apply(record)
+            self._records_count += len(records)
+            if self._records_count > COMPACT_RECORDS + 2 * len(self.table):
+                await self._compact()
+
+    async def _compact(self) -> None:
+        """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
+        snapshots = self.table.snapshot_records(self._unix_clock())
+        data = list(map(encode_record, snapshots))
+        with contextlib.suppress(StorageError), trio.CancelScope(shield=True):
+            await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
+            self._records_count = len(snapshots)

@@ -1,0 +1,311 @@
+"""Hard placement constraints for one job on one node.
+
+The use of GPUs and memory is the greater of reserved and observed, so jobs never start on top of
+unmanaged processes. CPUs can be shared, so only their reservations count. An unknown value rejects
+a job only if the job depends on it.
+
+A *need* is a job's resource request, and a *machine* is a node's capacity. Each job is *guaranteed*
+a minimum power for each GPU. A node's *committed* power is its draw once all its jobs use their
+guarantees, and must stay under the node's power *bound*. Board power is that of a GPU, and inlet
+power is measured at the node's power supplies.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+from typing import NamedTuple
+
+from cluster.base.structs import dataclass, replace
+from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity, RunningJob, occupy
+from esnode.jobs.placement.rules.model_choice import best_model_first, matches_model
+from esnode.jobs.placement.rules.packing import Packing, packings
+from esnode.jobs.placement.rules.request import ResourceRequest
+
+MARGIN_CELSIUS_MIN = 8.0
+"""A GPU closer than this to thermal slowdown gets no new jobs."""
+BASELINE_BYTES = 1024**3
+"""Default idle memory: drivers reserve 479 to 717 MiB, and a CUDA context about 300 MiB more."""
+BASELINE_SLACK_BYTES = 64 * 1024**2
+"""Estimated variation of a known baseline."""
+BUSY_RATIO = 0.1
+"""Utilization at which a GPU counts as in use; less may be monitoring overhead."""
+GIB = 1024**3
+PLURALS = {"is": "are", "has": "have", "does": "do", "takes": "take"}
+"""Plural forms of the verbs that begin GPU rejection reasons."""
+LINES_MAX = 5
+"""Limit on distinct GPU reasons in one message."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Refusal:
+    """A failed placement constraint."""
+
+    what: str
+    """Which: ``node``, ``rack``, ``gate``, ``cpu``, ``memory``, ``gpu`` or ``watts``."""
+    line: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Fit:
+    """The result of filtering: a GPU allocation or the failed constraints."""
+
+    packing: Packing | None = None
+    """None if the job does not fit."""
+    refusals: tuple[Refusal, ...] = ()
+    minimum_watts: Mapping[str, float] = field(default_factory=dict)
+    """Guaranteed board power, by GPU UUID."""
+    added_watts: float = 0.0
+    """The increase in the node's committed inlet power."""
+
+
+class _GpuRefusal(NamedTuple):
+    """Why one GPU is not free."""
+
+    text: str
+    is_allocated: bool = False
+
+
+def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
+    """Apply all filters to one job and one node."""
+    refused = _machine_refusals(need, machine)
+    reasons = [(gpu, gpu_refusal(need, gpu)) for gpu in machine.gpus] if need.gpu_count else []
+    free = [gpu for gpu, reason in reasons if not reason]
+    if len(free) < need.gpu_count:
+        occupied = [
+            _GpuRefusal(reason, is_allocated=_is_only_allocated(need, gpu))
+            for gpu, reason in reasons
+            if reason
+        ]
+        refused.append(_too_few(need, len(free), occupied))
+    if refused:
+        return Fit(refusals=tuple(refused))
+
+    # Take the first set of GPUs whose power fits. If none does, report the best set's refusal.
+    first: Fit | None = None
+    for packing in best_model_first(need, packings(need.gpu_count, free, machine.gpus), free):
+        admitted = _admit(need, machine, packing)
+        if admitted.packing is not None:
+            return admitted
+        first = first or admitted
+    assert first is not None  # there was at least one packing, since enough are free
+    return first
+
+
+def free_gpus(need: ResourceRequest, machine: NodeCapacity) -> tuple[GpuCapacity, ...]:
+    """Return the GPUs available to this job now."""
+    return tuple(gpu for gpu in machine.gpus if not gpu_refusal(need, gpu))
+
+
+def usable_gpus(need: ResourceRequest, machine: NodeCapacity) -> tuple[GpuCapacity, ...]:
+    """Return the GPUs suitable for this job, ignoring current use."""
+    return tuple(gpu for gpu in machine.gpus if not _unsuitable(need, gpu))
+
+
+def apply_allocation(
+    need: ResourceRequest, machine: NodeCapacity, fitted: Fit, now: float
+) -> NodeCapacity:
+    """Return the node with the job's allocation applied."""
+    assert fitted.packing is not None
+    return occupy(machine, _started(need, fitted.packing.gpus, now), fitted.minimum_watts)
+
+
+def reserve_free_resources(
+    need: ResourceRequest, machine: NodeCapacity, now: float
+) -> NodeCapacity:
+    """Return the node with its free resources reserved for a job that does not fit yet."""
+    gpus = free_gpus(need, machine)[: need.gpu_count]
+    minimum = {gpu.uuid: _minimum_watts(need, gpu) or 0.0 for gpu in gpus}
+    after = occupy(machine, _started(need, gpus, now), minimum)
+    reserved = {gpu.uuid for gpu in gpus}
+    shown = (
+        replace(gpu, is_set_aside=gpu.uuid in reserved or gpu.is_set_aside) for gpu in after.gpus
+    )
+    return replace(after, gpus=tuple(shown))
+
+
+def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> str:
+    """Return why the GPU is unavailable to this job; empty if it is available."""
+    return _unsuitable(need, gpu) or _taken(gpu)
+
+
+def _started(request: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) -> RunningJob:
+    run_seconds = request.runs_for_seconds
+    return RunningJob(
+        job=request.job,
+        name=request.name,
+        gpus=tuple(gpu.uuid for gpu in gpus),
+        cpu_count=request.cpu_count,
+        memory_bytes=request.memory_bytes,
+        priority=request.priority,
+        started_at_seconds=now,
+        ends_at_seconds=None if run_seconds is None else now + run_seconds,
+    )
+
+
+def _machine_refusals(request: ResourceRequest, machine: NodeCapacity) -> list[Refusal]:
+    refused = []
+    if request.nodes and machine.node not in request.nodes and machine.name not in request.nodes:
+        line = f"{machine.shown} is not in placement.nodes: {', '.join(request.nodes)}"
+        refused.append(Refusal(what="node", line=line))
+    if request.racks and machine.rack not in request.racks:
+        line = f"{machine.shown} is not in placement.racks: {', '.join(request.racks)}"
+        refused.append(Refusal(what="rack", line=line))
+    if machine.is_draining:
+        refused.append(Refusal(what="gate", line=f"{machine.shown} is draining"))
+    if machine.gate_reason:
+        line = f"{machine.shown} cannot start the job: {machine.gate_reason}"
+        refused.append(Refusal(what="gate", line=line))
+    if machine.is_paused:
+        refused.append(Refusal(what="gate", line=f"{machine.shown} is paused by its operator"))
+    refused += _short("cpu", "CPUs", request.cpu_count, machine.cpu_free_count, machine.shown, 1)
+    free = machine.memory_free_bytes
+    refused += _short("memory", "GiB of memory", request.memory_bytes, free, machine.shown, GIB)
+    return refused
+
+
+def _short(
+    what: str, noun: str, requested: int, free: float | None, name: str, unit: int
+) -> list[Refusal]:
+    """Reject a non-zero request that exceeds the free amount."""
+    if not requested:
+        return []
+    if free is None:
+        line = f"needs {requested / unit:g} {noun}; the capacity of {name} is not known"
+    elif requested > free:
+        line = f"needs {requested / unit:.4g} {noun}; {name} has {free / unit:.4g} free"
+    else:
+        return []
+    return [Refusal(what=what, line=line)]
+
+
+def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
+    """Return why the GPU would be rejected even if idle."""
+    if not gpu.is_up:
+        return "does not answer"
+    if request.gpu_models and not matches_model(request.gpu_models, gpu.model):
+        return f"is the wrong model ({gpu.model})"
+    if request.gpu_memory_bytes:
+        if gpu.memory_total_bytes is None:
+            return "does not report memory size"
+        if gpu.memory_total_bytes < request.gpu_memory_bytes:
+            return f"has {gpu.memory_total_bytes / GIB:.3g} GiB"
+    job_minimum_watts = request.minimum_watts
+    gpu_maximum_watts = gpu.highest_watts
+    if (
+        job_minimum_watts is not None
+        and gpu_maximum_watts is not None
+        and job_minimum_watts > gpu_maximum_watts
+    ):
+        return f"is limited to {gpu_maximum_watts:.0f} W, less than the job's minimum"
+    if not gpu.is_taking_work:
+        return f"is unschedulable: {gpu.away_reason or 'excluded by thermal management'}"
+    if gpu.margin_celsius is not None and gpu.margin_celsius < MARGIN_CELSIUS_MIN:
+        side = "below" if gpu.margin_celsius >= 0 else "above"
+        return f"is {abs(gpu.margin_celsius):.0f} C {side} its limit"
+    return ""
+
+
+_ALLOCATED = "is allocated"
+_NO_USAGE = "does not report usage"
+
+
+def _taken(gpu: GpuCapacity) -> str:
+    """Return why the GPU counts as reserved or in use."""
+    if gpu.holders:
+        state = "is reserved for" if gpu.is_set_aside else f"{_ALLOCATED} to"
+        return f"{state} {gpu.holder_name or ', '.join(gpu.holders)}"
+    if gpu.foreign:
+        return f"is used by {gpu.foreign}"
+    used = gpu.memory_used_bytes
+    busy = gpu.utilization_ratio
+    if used is None and busy is None:
+        return _NO_USAGE
+    if used is not None and used > _empty_bytes_max(gpu):
+        return f"has {used / GIB:.3g} GiB in use by an unknown process"
+    if busy is not None and busy >= BUSY_RATIO:
+        return f"is {busy:.0%} busy with an unknown process"
+    return ""
+
+
+def _is_only_allocated(request: ResourceRequest, gpu: GpuCapacity) -> bool:
+    return bool(gpu.holders) and not gpu.is_set_aside and not _unsuitable(request, gpu)
+
+
+def _empty_bytes_max(gpu: GpuCapacity) -> int:
+    if gpu.memory_baseline_bytes is None:
+        return BASELINE_BYTES
+    return gpu.memory_baseline_bytes + BASELINE_SLACK_BYTES
+
+
+def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[_GpuRefusal]) -> Refusal:
+    """Explain a lack of GPUs. `reasons` has one entry for each GPU that is not free."""
+    counts: dict[str, int] = {}
+    for reason in reasons:
+        counts[reason.text] = counts.get(reason.text, 0) + 1
+    phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
+    allocated = {reason.text for reason in reasons if reason.is_allocated}
+
+    # Shorten a long list. First sum up the allocated GPUs, so that they hide no other reason.
+    if len(phrases) > LINES_MAX and len(allocated) > 1:
+        allocated_count = sum(counts.pop(reason) for reason in allocated)
+        counts = {f"{_ALLOCATED} to {len(allocated)} jobs": allocated_count} | counts
+        phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
+    if len(phrases) > LINES_MAX:
+        phrases[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
+    requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
+    total_count = len(reasons) + free_count
+    if request.gpu_count > total_count:
+        # A node whose driver has failed also lists no GPU.
+        found = f"has {total_count}" if total_count else "reports none"
+        line = f"needs {requested} on one node, but the node {found}"
+        return Refusal(what="gpu", line=line)
+    are_free = f"{free_count} of {total_count} {'is' if free_count == 1 else 'are'} free"
+    why = f": {', '.join(phrases)}" if phrases else ""
+    return Refusal(what="gpu", line=f"needs {requested}, and {are_free}{why}")
+
+
+def _plural(reason: str, count: int) -> str:
+    """Pluralize the leading verb of a reason."""
+    verb, space, rest = reason.partition(" ")
+    return reason if count == 1 else f"{PLURALS.get(verb, verb)}{space}{rest}"
+
+
+def _minimum_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
+    """Return the power to guarantee, at least the GPU's minimum limit."""
+    if request.minimum_watts is None:
+        return gpu.lowest_watts
+    return max(request.minimum_watts, gpu.lowest_watts or 0.0)
+
+
+def _admit(request: ResourceRequest, machine: NodeCapacity, packing: Packing) -> Fit:
+    """Check that the GPUs' guaranteed power fits under the node's power bound."""
+    bound = machine.power.bound_watts
+    minimum: dict[str, float] = {}
+    added = 0.0
+    for gpu in packing.gpus:
+        watts = _minimum_watts(request, gpu)
+        if watts is None and bound is not None:
+            line = (
+                f"the lowest limit of GPU {gpu.index} of {machine.shown} is not known; set "
+                "power.minimum in the job spec"
+            )
+            return Fit(refusals=(Refusal(what="watts", line=line),))
+        minimum[gpu.uuid] = watts or 0.0
+        # Only the part of the minimum that the GPU neither draws nor has committed is new.
+        added += max(0.0, minimum[gpu.uuid] - (gpu.draw_watts or 0.0) - gpu.committed_watts)
+
+    # The bound applies to the node's input power, which includes the supplies' losses.
+    added /= machine.power.supply_efficiency_ratio
+    if bound is not None and packing.gpus:
+        committed = machine.committed_watts
+        if committed is None:
+            line = (
+                f"the draw of {machine.shown} is not known, so its power headroom cannot be checked"
+            )
+            return Fit(refusals=(Refusal(what="watts", line=line),))
+        if committed + added > bound:
+            usage = f"has committed {committed:.0f} W of {bound:.0f} W"
+            line = f"needs {added:.0f} W more; {machine.shown} {usage}"
+            if not round(added):
+                line = f"{machine.shown} has no power to spare: it {usage}"
+            return Fit(refusals=(Refusal(what="watts", line=line),))
+    return Fit(packing=packing, minimum_watts=minimum, added_watts=added)

@@ -1,0 +1,69 @@
+"""Compares a job's scripts and configuration files between nodes, and over time.
+
+Two nodes can have different files at one path, as with local home directories. A node may take a
+job only if it has each file as it was submitted, or as the job's present node has it. The latter
+always holds on shared storage, so an edit there never keeps a job from moving.
+
+All calls block, and raise `FolderHung`.
+"""
+
+from collections.abc import Mapping
+from pathlib import PurePath
+from typing import TypeAlias
+
+from esnode.jobs.model.caller import caller_process
+from esnode.jobs.model.job import Owner
+from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.spec_parser import document_of
+from esnode.jobs.model.stored_scripts import checksum_of
+from esnode.jobs.model.submitted_files import file_variables, with_file_variables
+from esnode.jobs.process.runnable import SCRIPT_SUFFIXES
+from esnode.jobs.process.user_access import read_as
+
+Versions: TypeAlias = Mapping[str, tuple[str, ...]]
+"""The acceptable checksums of each file, by path."""
+
+
+def acceptable_versions(spec: JobSpec, owner: Owner, *, has_run: bool) -> Versions:
+    """On the job's node: return the versions that another node may have."""
+    caller = caller_process(dict(spec.environment))
+    versions = {}
+    for path, submitted in caller.files.items():
+        # Installed software, such as conda's `conda.sh`, may differ between nodes.
+        is_of_project = spec.workdir is not None and PurePath(path).is_relative_to(spec.workdir)
+        if not (is_of_project or path in caller.scripts):
+            continue
+        present = _checksum(owner, path)
+        is_code = path in caller.scripts or path.endswith(SCRIPT_SUFFIXES)
+        # A file that the job keeps rewriting differs between any two looks.
+        may_be_output = has_run and present != submitted and not is_code
+        if present is not None and not may_be_output:
+            versions[path] = tuple(sorted({submitted, present}))
+    return versions
+
+
+def first_other_version(versions: Versions, owner: Owner) -> str:
+    """On another node: return the first file that is missing or differs; empty if none does."""
+    return next((path for path in versions if _checksum(owner, path) not in versions[path]), "")
+
+
+def first_lost_script(spec: JobSpec, owner: Owner) -> str:
+    """Return a script whose submitted version no later start could run; empty if there is none."""
+    caller = caller_process(dict(spec.environment))
+    for path, stored in caller.scripts.items():
+        present = _checksum(owner, path)
+        if present is None or (present != caller.files[path] and not stored):
+            return path
+    return ""
+
+
+def present_file_variables(spec: JobSpec, owner: Owner) -> dict[str, str]:
+    """Record the job's files anew."""
+    caller = caller_process(dict(spec.environment))
+    contents = {path: data for path in caller.files if (data := read_as(owner, path)) is not None}
+    return file_variables(contents, caller.scripts, document_of(with_file_variables(spec, {})))
+
+
+def _checksum(owner: Owner, path: str) -> str | None:
+    content = read_as(owner, path)
+    return None if content is None else checksum_of(content)

@@ -1,0 +1,94 @@
+"""Finds the shells that must wait while a job saves a checkpoint for a stop.
+
+A shell starts its next command as soon as its training process has saved and exited. That command
+would publish a half-trained model, or delete the checkpoint. So the agent suspends the shell with
+SIGSTOP before it requests the save, and the shell gets the stop signal after the save. An earlier
+stop signal would run the shell's EXIT trap during the save.
+
+A *saver* is a process that is asked to save. `make` and `xargs` count as shells here.
+"""
+
+import os
+import signal
+from collections.abc import Collection, Iterator, Sequence
+
+import msgspec
+
+from esnode.jobs.process.processes import PROC
+from esnode.jobs.process.signal_handlers import JobProcess, flatten
+from esnode.jobs.supervisor.processes import EnvironmentReader
+from esnode.jobs.supervisor.roles import ProcessRoles
+
+# Indexes into /proc/PID/stat after the name. Source: proc_pid_stat(5), fields 3, 22 and 52.
+_STATE = 0
+_START_TICKS = 19
+_WAIT_STATUS = 49
+
+
+class ShellHold(msgspec.Struct, frozen=True, kw_only=True):
+    """The suspended part of a job. A process is given by its pid and start time."""
+
+    shells: tuple[tuple[int, int], ...]
+    """Parents come first, so that no shell sees its child as suspended."""
+    ancestors: tuple[tuple[int, int], ...]
+    """All processes above the savers, children first. `su` suspends itself with its shell."""
+
+    def joined(self, other: "ShellHold") -> "ShellHold":
+        """Return a hold that covers the processes of both."""
+        return ShellHold(
+            shells=tuple(dict.fromkeys((*self.shells, *other.shells))),
+            ancestors=tuple(dict.fromkeys((*other.ancestors, *self.ancestors))),
+        )
+
+
+def plan_hold(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> ShellHold | None:
+    """Return the hold for the shells above these savers; None if there is no such shell.
+
+    Other shells keep running, because they may feed the saver, filter its log, or do its save.
+    """
+    ancestors = list(_ancestors(tree, saver_pids))
+    roles = ProcessRoles((process.pid for process in ancestors), EnvironmentReader())
+    shells = tuple(
+        (process.pid, process.start_ticks)
+        for process in ancestors
+        if roles.runs_next_command(process.pid) and not roles.is_interactive_shell(process.pid)
+    )
+    if not shells:
+        return None
+    children_first = tuple((process.pid, process.start_ticks) for process in reversed(ancestors))
+    return ShellHold(shells=shells, ancestors=children_first)
+
+
+def _ancestors(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> Iterator[JobProcess]:
+    for process in tree:
+        has_saver_below = any(below.pid in saver_pids for below in flatten(process.children))
+        if has_saver_below and process.pid not in saver_pids:
+            yield process
+            yield from _ancestors(process.children, saver_pids)
+
+
+def have_crashed(savers: Sequence[tuple[int, int]]) -> bool | None:
+    """Return whether one of these exited savers has crashed; None if that is unknown.
+
+    A suspended shell cannot pass its child's exit code on. But the child stays a zombie, whose exit
+    code the kernel shows.
+    """
+    codes = [_zombie_exit_code(pid, ticks) for pid, ticks in savers]
+    if any(code is not None and is_crash(code) for code in codes):
+        return True
+    return None if None in codes else False
+
+
+def is_crash(exit_code: int) -> bool:
+    """Return whether a saver has failed. A negative code is the signal that has ended it."""
+    return exit_code in (1, -signal.SIGKILL, -signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
+
+
+def _zombie_exit_code(pid: int, ticks: int) -> int | None:
+    try:
+        fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
+        if fields[_STATE] != b"Z" or int(fields[_START_TICKS]) != ticks:
+            return None
+        return os.waitstatus_to_exitcode(int(fields[_WAIT_STATUS]))
+    except (OSError, IndexError, ValueError):
+        return None

@@ -1,0 +1,137 @@
+"""Finds the processes of a job that handle a signal, from the masks in /proc/PID/status.
+
+An unhandled checkpoint signal kills the process, so it is only sent to processes found here.
+"""
+
+import contextlib
+import re
+import signal
+from collections.abc import Iterator, Sequence
+
+from cluster.base.structs import dataclass
+from esnode.jobs.process.processes import PROC, start_ticks
+from esnode.jobs.supervisor.processes import EnvironmentReader
+from esnode.jobs.supervisor.roles import ProcessRoles
+
+_NEVER_HANDLED_ON_PURPOSE = getattr(signal, "SIGVTALRM", 0)  # absent on Windows
+"""A process that catches this signal presumably catches every signal, whatever its purpose."""
+_SCRIPT_BYTES_MAX = 1 << 20
+_ABOVE_ROOT = -1
+"""A stand-in for the root's parent pid."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobProcess:
+    """One process of a job, with its descendants."""
+
+    pid: int
+    inner_pid: int
+    """The pid in the process's own PID namespace."""
+    start_ticks: int
+    handled: frozenset[int]
+    children: tuple["JobProcess", ...]
+
+
+def process_tree(supervisor_pid: int) -> tuple[JobProcess, ...]:
+    """Return the supervisor's children: the main process and any orphans it has adopted."""
+    return tuple(child for root in subtree(supervisor_pid) for child in root.children)
+
+
+def subtree(root_pid: int) -> tuple[JobProcess, ...]:
+    """Return a process with its descendants; nothing if it has exited."""
+    by_parent: dict[int, list[tuple[int, dict[str, str]]]] = {}
+    for folder in PROC.iterdir():
+        if folder.name.isdecimal():
+            with contextlib.suppress(OSError, KeyError):  # the process has exited
+                lines = (folder / "status").read_text(errors="replace").split("\n")
+                status = dict(line.split(":", 1) for line in lines if ":" in line)
+                parent = _ABOVE_ROOT if int(folder.name) == root_pid else int(status["PPid"])
+                by_parent.setdefault(parent, []).append((int(folder.name), status))
+
+    def children(parent: int) -> tuple[JobProcess, ...]:
+        return tuple(
+            JobProcess(
+                pid=pid,
+                inner_pid=int(status.get("NSpid", str(pid)).split()[-1]),
+                start_ticks=ticks,
+                handled=_handled(pid, status),
+                children=children(pid),
+            )
+            for pid, status in by_parent.pop(parent, ())
+            if (ticks := start_ticks(pid)) is not None
+        )
+
+    return children(_ABOVE_ROOT)
+
+
+def flatten(tree: Sequence[JobProcess]) -> Iterator[JobProcess]:
+    """Yield every process of a tree."""
+    for process in tree:
+        yield process
+        yield from flatten(process.children)
+
+
+def recipients(tree: Sequence[JobProcess], number: int) -> list[JobProcess]:
+    """Return the topmost process of each branch that handles the signal.
+
+    This skips launchers, which would relay the signal to a process without a handler, and forked
+    helpers that merely inherited one. A process that catches every signal (bash with an EXIT trap,
+    a Go program) may not mean to handle this one, so a descendant with a handler takes precedence.
+    """
+    roles = ProcessRoles((process.pid for process in flatten(tree)), EnvironmentReader())
+    return _topmost_handlers(tree, number, roles)
+
+
+def _topmost_handlers(
+    tree: Sequence[JobProcess], number: int, roles: ProcessRoles
+) -> list[JobProcess]:
+    processes: list[JobProcess] = []
+    for process in tree:
+        below = _topmost_handlers(process.children, number, roles)
+        defers = bool(below) and _NEVER_HANDLED_ON_PURPOSE in process.handled
+        is_recipient = (
+            number in process.handled
+            and not defers
+            and not roles.is_launcher(process.pid)
+            and not roles.is_worker(process.pid)
+            and not roles.serves_files(process.pid)
+        )
+        processes += [process] if is_recipient else below
+    return processes
+
+
+def _handled(pid: int, status: dict[str, str]) -> frozenset[int]:
+    with contextlib.suppress(OSError):
+        # sigwait(3) unblocks the awaited signals, so the masks do not show them.
+        if "sigtimedwait" in (PROC / str(pid) / "wchan").read_text():
+            return frozenset(signal.Signals)
+    caught = _signals(status["SigCgt"])
+    blocked = _signals(status["SigBlk"])
+    if _NEVER_HANDLED_ON_PURPOSE in caught and signal.SIGTERM in (traps := _bash_traps(pid)):
+        return traps
+    # Blocked signals are read with signalfd(2). But libc briefly blocks all of them to fork.
+    return caught if _NEVER_HANDLED_ON_PURPOSE in blocked else caught | blocked
+
+
+def _bash_traps(pid: int) -> frozenset[int]:
+    """Return the signals that a bash process names in its command line or script.
+
+    With an EXIT trap, bash catches every fatal signal, so its masks do not show its other traps.
+    """
+    folder = PROC / str(pid)
+    try:
+        if (folder / "exe").readlink().name != "bash":
+            return frozenset()
+        text = (folder / "cmdline").read_bytes()
+        if (folder / "fd/255").is_file():  # where bash keeps its script open
+            with (folder / "fd/255").open("rb") as script:
+                text += script.read(_SCRIPT_BYTES_MAX)
+    except OSError:
+        return frozenset()
+    words = set(re.findall(r"(?:SIG)?(\w+)", text.decode(errors="replace").upper()))
+    return frozenset(number for number in signal.Signals if number.name[3:] in words)
+
+
+def _signals(mask: str) -> frozenset[int]:
+    bits = int(mask, 16)
+    return frozenset(number for number in range(1, signal.NSIG) if bits >> (number - 1) & 1)

@@ -1,1 +1,0 @@
-../../../docs/dashboards/alerts.yaml

@@ -1,1 +1,0 @@
-"""Clocks, logging, signals and the state directory."""

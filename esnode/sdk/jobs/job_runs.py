@@ -1,0 +1,72 @@
+"""Describes the agents' jobs in the terms of `run_selection`."""
+
+import math
+from datetime import datetime
+
+from esnode.client import AgentRefused, AgentUnreachable
+from esnode.jobs.model.caller import CALLER_VARIABLES, caller_process
+from esnode.jobs.model.program import default_name
+from esnode.model.documents.jobs import AnyJob
+from esnode.model.job_states import UNSUCCESSFUL_JOB_STATES
+from esnode.sdk.jobs.job_search import LocatedJob
+from esnode.sdk.jobs.jobs import fetch_job
+from esnode.sdk.jobs.run_selection import Recipe, Run, RunSelection
+
+
+def run_of(row: AnyJob, *, is_unfinished: bool) -> Run:
+    """Describe a job by the record of its latest owner.
+
+    A backup, and an agent of 0.11.0, give only whole seconds. A submission within the second of a
+    run's end then counts as overlapping that run.
+    """
+    is_cancelled = bool(row.get("is_cancelled"))
+    state = row.get("stopped_state") or row["state"]
+    submitted = row.get("submitted_unix_seconds") or _seconds(row.get("submitted_at"))
+    ended = row.get("decided_unix_seconds")
+    if ended is None and not is_unfinished and (second := _seconds(row.get("ended_at"))):
+        ended = math.nextafter(second + 1, 0)
+    return Run(
+        id=row["id"],
+        name=row["name"],
+        submitted_seconds=submitted or 0.0,
+        ended_seconds=math.inf if ended is None else ended,
+        is_unfinished=is_unfinished,
+        is_unsuccessful=is_cancelled or (not is_unfinished and state in UNSUCCESSFUL_JOB_STATES),
+        is_cancelled=is_cancelled,
+    )
+
+
+def fetch_recipe(job: LocatedJob) -> Recipe | None:
+    """Return what a job was submitted with; None if its node does not say."""
+    try:
+        document = fetch_job(job.owner.endpoint, job.id)
+    except (AgentRefused, AgentUnreachable):
+        return None
+    if (spec := document["spec"]) is None:
+        return None
+    environment = spec.get("environment", {})
+    variables = {name: environment[name] for name in environment.keys() - CALLER_VARIABLES}
+    directory = spec.get("workdir") or caller_process(environment).directory
+    return Recipe(
+        has_chosen_name=document["name"] != default_name(spec["command"][0]),
+        work=(spec["command"], directory, variables),
+    )
+
+
+def selection_notes(selection: RunSelection) -> list[str]:
+    """Name the unsuccessful runs that are left out. Their IDs still select them."""
+    notes = [
+        f"note: {run.name} ({run.id}) is left out: it was submitted again as {correction.id}"
+        for run, correction in selection.corrected.items()
+    ]
+    if old := selection.old_failures:
+        others = f" and {len(old) - 1:,} more" if len(old) > 1 else ""
+        notes.append(
+            f"note: {old[-1].name} ({old[-1].id}){others} ended without success over an hour "
+            f"before the other jobs were submitted, and {'are' if others else 'is'} left out"
+        )
+    return notes
+
+
+def _seconds(timestamp: str | None) -> float | None:
+    return datetime.fromisoformat(timestamp).timestamp() if timestamp else None

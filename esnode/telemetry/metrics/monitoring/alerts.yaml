@@ -1,0 +1,1 @@
+../../../../docs/dashboards/alerts.yaml

@@ -1,0 +1,1 @@
+"""Shows documents to people: shared text, the console and the web view."""

@@ -1,0 +1,45 @@
+"""The table of all the cluster's GPUs."""
+
+from collections.abc import Iterator
+
+from cluster.base.structs import replace
+from esnode.model.documents.gpus import ClusterGpus, GpuRow
+from esnode.model.job_states import GPU_STATES_IN_USE
+from esnode.views.text import fields
+from esnode.views.text.cluster_text import Units, cell_text, short_duration
+from esnode.views.text.columns import ALWAYS, Column
+from esnode.views.text.free_gpus import state_word
+
+
+def _state_text(gpu: GpuRow, units: Units) -> str:
+    """Format a GPU's state. A GPU that a job occupies but does not use is `busy` in JSON."""
+    if gpu.get("unused_seconds") and gpu["state"] in GPU_STATES_IN_USE:
+        return f"unused {short_duration(gpu['unused_seconds'])}"
+    return cell_text(state_word(gpu))
+
+
+_STATE: Column[GpuRow] = fields.text("STATE", "state", keeps=5)
+CLUSTER_GPU_COLUMNS: tuple[Column[GpuRow], ...] = (
+    fields.text("NODE", "node_name", keeps=ALWAYS),
+    fields.numeric("GPU", "index", keeps=ALWAYS),
+    fields.text("MODEL", fields.gpu_model, keeps=4, is_flexible=True),
+    replace(_STATE, write=_state_text),
+    fields.watts("DRAW", "power_watts"),
+    fields.watts("CAP", "cap_watts"),
+    fields.ratio("UTIL", "utilization_ratio"),
+    fields.celsius("TEMP", "temperature_celsius"),
+    fields.gpu_memory(keeps=2),
+    fields.text("USER", lambda row: ", ".join(row.get("users") or ()), keeps=10),
+    fields.prose("JOB", lambda row: ", ".join(row["jobs"]) or None, keeps=ALWAYS),
+)
+
+
+def missing_gpus(document: ClusterGpus) -> Iterator[str]:
+    """Yield a note for each node whose GPUs are missing."""
+    if document["warning"]:
+        yield f"only this node is listed: {document['warning']}"
+    for name, reason in document["unreachable"].items():
+        yield f"GPUs of {name} are not listed: {reason}"
+    for name, count in document.get("unidentified", {}).items():
+        gpus = f"1 GPU of {name} does" if count == 1 else f"{count} GPUs of {name} do"
+        yield f"{gpus} not answer and cannot be listed; run `esnode status` on that node"

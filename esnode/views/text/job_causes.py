@@ -1,0 +1,37 @@
+"""Why a job is slow, and which of its GPUs are unused, as sentences."""
+
+from esnode.model.documents.jobs import ListedJobRow
+from esnode.views.text.cluster_text import cell_text
+from esnode.views.text.text import duration
+
+CLOCK_CAUSES = {
+    "power": "throttled by its power limit",
+    "heat": "throttled by heat, so more power would not help; check its cooling",
+    "brake": "throttled by a power brake, so more power would not help; check the power supplies",
+    "hardware": "throttled by a hardware slowdown; check the node's cooling and power supplies",
+    "lock": "limited by a clock setting, so more power would not help",
+}
+_LIMIT_SOURCES = {
+    "rack": "the power budget",
+    "thermal": "thermal control",
+    "policy": "a policy",
+    "calibration": "a calibration",
+    "job": "its own power limit",
+    "device": "a GPU that rejects higher limits",
+    "other": "a limit set outside esnode",
+}
+
+
+def limit_source_text(source: str) -> str:
+    """Name what sets a job's power limit."""
+    return _LIMIT_SOURCES.get(source) or cell_text(source)
+
+
+def unused_gpus_text(job: ListedJobRow) -> str:
+    """Complete "JOB ..." for a row of `esnode jobs`; empty if it uses its GPUs."""
+    if not (seconds := job.get("unused_seconds")):
+        return ""
+    count = job.get("unused_gpu_count") or 1
+    total = job.get("gpu_count") or 1
+    gpus = "its GPU" if total == 1 else f"{count} of its {total} GPUs"
+    return f"has left {gpus} unused for {'up to ' if count > 1 else ''}{duration(seconds)}"

@@ -1,0 +1,120 @@
+"""A job's position, expected start and time left, and the folding of a sweep's rows."""
+
+import math
+import re
+from collections import Counter
+from collections.abc import Sequence
+from datetime import datetime
+from typing import TypeVar
+
+from esnode.base.clock import unix_seconds
+from esnode.model.documents.jobs import AnyJob, JobDocument
+from esnode.model.job_states import JobState, Phase
+from esnode.views.text import fields
+from esnode.views.text.columns import ALWAYS, Column
+from esnode.views.text.text import duration
+
+_Job = TypeVar("_Job", bound=AnyJob)
+_FOLDED_JOBS_MIN = 4
+
+TIME_LEFT_COLUMN: Column[AnyJob] = fields.seconds(
+    "TIME_LEFT", "time_left_seconds", write=duration, keeps=9
+)
+
+
+def limit_text(seconds: float) -> str:
+    """Format a time limit exactly, without units that are zero."""
+    hours, rest = divmod(math.ceil(seconds), 3600)
+    parts = ((hours, "h"), (rest // 60, "min"), (rest % 60, "s"))
+    return " ".join(f"{count} {unit}" for count, unit in parts if count) or "0 s"
+
+
+def time_left_columns(jobs: Sequence[AnyJob]) -> list[Column[AnyJob]]:
+    """Return the column if some job has a limit."""
+    has_limit = any(job.get("time_left_seconds") is not None for job in jobs)
+    return [TIME_LEFT_COLUMN] if has_limit else []
+
+
+def with_time_left(job: AnyJob, reason: str) -> str:
+    """Add the time left to a reason, for a table whose columns scripts count."""
+    if (seconds := job.get("time_left_seconds")) is None:
+        return reason
+    return "; ".join(filter(None, (reason, f"time left: {duration(seconds)}")))
+
+
+def fold_sweeps(jobs: Sequence[_Job]) -> tuple[list[_Job], dict[str, int]]:
+    """Keep the first job of each sweep; also return how many more each stands for, by job ID.
+
+    A sweep is one user's jobs in the same state, whose names agree up to their first digit or dash.
+    Running jobs keep their rows, because each has its own figures.
+    """
+    sizes = Counter(map(_sweep_of, jobs))
+    shown = []
+    more_counts = {}
+    for job in jobs:
+        sweep = _sweep_of(job)
+        if sizes[sweep]:
+            shown.append(job)
+        if sweep is not None and sizes[sweep] >= _FOLDED_JOBS_MIN:
+            more_counts[job["id"]] = sizes.pop(sweep) - 1
+    return shown, more_counts
+
+
+def _sweep_of(job: AnyJob) -> tuple[object, ...] | None:
+    if job.get("scheduler") or job.get("phase") not in (Phase.QUEUED, Phase.ENDED, JobState.HELD):
+        return None
+    stem = re.split(r"[-_.\d]", job["name"], maxsplit=1)[0]
+    node = job.get("node") if job["state"] == JobState.HELD else None
+    return job["user"], stem, job["state"], job.get("is_cancelled"), job["gpu_count"], node
+
+
+def start_unix_seconds(job: AnyJob) -> float | None:
+    """Return the expected start, rounded up to a minute because it is shown as a bound."""
+    if not (moment := job.get("expected_start_at")):
+        return None
+    return math.ceil(datetime.fromisoformat(moment).timestamp() / 60) * 60
+
+
+def start_text(job: AnyJob) -> str:
+    """Return the expected start in local time, with its zone; empty if unknown."""
+    if (seconds := start_unix_seconds(job)) is None:
+        return ""
+    start = datetime.fromtimestamp(seconds).astimezone()
+    is_today = start.date() == datetime.fromtimestamp(unix_seconds()).astimezone().date()
+    return f"{start:%H:%M %Z}" if is_today else f"{start:%Y-%m-%d %H:%M %Z}"
+
+
+def queue_columns(jobs: Sequence[AnyJob]) -> list[Column[AnyJob]]:
+    """Return the columns for which some job has a value."""
+    columns: list[Column[AnyJob]] = []
+    if any(job.get("queue_position") for job in jobs):
+        columns.append(fields.numeric("POS", "queue_position", keeps=ALWAYS))
+    if any(job.get("expected_start_at") for job in jobs):
+        columns.append(fields.text("START", start_text, keeps=9))
+    return columns
+
+
+def position_text(job: AnyJob) -> str:
+    """Complete "the job is ..."; empty if the job has no position."""
+    if not (position := job.get("queue_position")):
+        return ""
+    return "next in the queue" if position == 1 else f"number {position} in the queue"
+
+
+def queue_sentences(job: JobDocument) -> list[str]:
+    """Say where a waiting job stands and when it should start; empty for any other job."""
+    position = position_text(job)
+    held = job.get("held_gpus")
+    if not position or held is None:
+        return []
+    own_count = sum(row["gpu_count"] for row in held if row["user"] == job["user"])
+    shares = f"{job['user']} holds {own_count} {'GPU' if own_count == 1 else 'GPUs'}"
+    if (limit := job.get("user_gpu_limit")) is not None:
+        shares += f", and may hold {limit} at a time"
+    elif other := next((row for row in held if row["user"] != job["user"]), None):
+        shares += f", and {other['user']} holds {other['gpu_count']}"
+    detail = f": {shares}" if held or limit is not None else ""
+    sentences = [f"{job['name']} is {position}{detail}."]
+    if start := start_text(job):
+        sentences.append(f"Time limits let it start by {start}, unless a later job goes first.")
+    return sentences

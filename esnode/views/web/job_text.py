@@ -1,0 +1,84 @@
+"""Explains, for the web view, why a job is slow, waits or has ended.
+
+A `job` is one row of the cluster's job listing, as `esnode jobs --json` prints it. Its
+`speed_ratio` is its speed relative to running without power limits, and `why` is the agent's reason
+for its state. `findings` turns such fields into sentences, and the other functions select or sort
+by them.
+"""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from esnode.model.documents.jobs import ClusterJob
+from esnode.model.documents.verdict import VerdictCause
+from esnode.model.job_states import LIVE_JOB_STATES, JobState
+from esnode.model.readings.clock_causes import HARDWARE_CAUSES
+from esnode.views.text.cluster_text import Units, percent
+from esnode.views.text.job_causes import CLOCK_CAUSES, limit_source_text, unused_gpus_text
+from esnode.views.text.jobs import _POWER
+from esnode.views.text.power_cause import cause_remedy, cause_text
+from esnode.views.text.training import is_stalled, rate_text
+
+
+def speed_text(job: ClusterJob) -> str:
+    """Return the SPEED cell of `esnode jobs`."""
+    # `_POWER` holds the WATTS and the SPEED column of that table.
+    _, speed = _POWER
+    return speed.write(job, Units.AUTO)
+
+
+def run_seconds(job: ClusterJob) -> float | None:
+    """Return the time from an ended job's last start to its end."""
+    if not (job["started_at"] and job["ended_at"]):
+        return None
+    length = datetime.fromisoformat(job["ended_at"]) - datetime.fromisoformat(job["started_at"])
+    return max(0.0, length.total_seconds())
+
+
+def slowdown_ratio(job: ClusterJob) -> float:
+    """Return the known slowdown, or 0."""
+    return 0.0 if (speed := job.get("speed_ratio")) is None else float(1 - speed)
+
+
+def findings(job: ClusterJob, fault: VerdictCause | None = None) -> Iterator[tuple[str, str]]:
+    """Yield the severity and the text of each reason why a job is slow, waits or has ended.
+
+    `fault` is what leaves the job's rack less power than its budget has.
+    """
+    gpu = job.get("slowest_gpu")
+    # Report a clock that is low because of the hardware or because it is locked.
+    if gpu and gpu["cause"] in (*HARDWARE_CAUSES, "lock"):
+        cause = CLOCK_CAUSES.get(gpu["cause"], gpu["cause"])
+        yield "warning", f"GPU {gpu['gpu_index']} runs at {gpu['clock_megahertz']:,} MHz, {cause}"
+    if is_stalled(job):
+        yield "warning", f"Has made {rate_text(job)}"
+    if unused := unused_gpus_text(job):
+        yield "warning", unused[:1].upper() + unused[1:]
+    if slowdown := slowdown_ratio(job):
+        source = limit_source_text(limit) if (limit := job.get("limited_by")) else "a power limit"
+        if fault and limit == "rack":
+            cause = f"while {cause_text(fault)}. {cause_remedy(fault)}"
+            yield "warning", f"{percent(slowdown)}% slower: capped {cause}"
+        else:
+            yield "info", f"{percent(slowdown)}% slower: capped by {source}"
+    if job["why"]:
+        # A job is "held" when its node is unreachable, and it is known only from a backup.
+        level = "warning" if job["state"] == JobState.HELD else "info"
+        why = job["why"]
+        is_name_first = why.startswith(f"{job['user']} ")
+        yield level, why if is_name_first else why[:1].upper() + why[1:]
+
+
+def remark(job: ClusterJob, fault: VerdictCause | None = None) -> str:
+    """Return the most important finding; empty if there is none."""
+    return next((text for _, text in findings(job, fault)), "")
+
+
+def by_attention(jobs: Sequence[ClusterJob]) -> list[ClusterJob]:
+    """Sort the jobs with a warning first, then the slowest, then the waiting ones."""
+
+    def rank(job: ClusterJob) -> tuple[bool, float, bool]:
+        has_warning = any(level == "warning" for level, _ in findings(job))
+        return not has_warning, -slowdown_ratio(job), job["state"] not in LIVE_JOB_STATES
+
+    return sorted(jobs, key=rank)

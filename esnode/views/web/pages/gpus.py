@@ -1,0 +1,30 @@
+"""Every GPU of the cluster or of one rack: whether it is free, and who uses it."""
+
+from typing import Any
+
+from esnode.model.job_states import GpuAvailability
+from esnode.views.text.free_gpus import availability_lines
+from esnode.views.web.scene import Scene
+from esnode.views.web.trends import Trends
+
+
+async def read(scene: Scene) -> None:
+    """Fetch the page's documents."""
+    rack = scene.address.rack
+    await scene.read_cluster(*filter(None, [rack]))
+    await scene.read_work(rack)
+
+
+def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
+    """Return the values of `gpus.html`."""
+    rack = scene.address.rack
+    gpus = [gpu for gpu in scene.gpus if rack in ("", scene.racks_of_nodes.get(gpu["node_name"]))]
+    lines = list(availability_lines(gpus))
+    if scene.address.show == "free":
+        gpus = [gpu for gpu in gpus if gpu.get("availability") == GpuAvailability.FREE]
+    return {
+        "title": f"GPUs in rack {rack}" if rack else "GPUs",
+        "summary": lines[0].removeprefix("GPUs: ") if lines else "",
+        "reasons": lines[1:],
+        "gpus": gpus,
+    }

@@ -1,0 +1,171 @@
+"""One rack: its verdict, its power over time, its phases, and who holds its watts.
+
+The web view first calls `read`, which fetches the page's JSON documents into a `Scene`, and then
+`describe`, which computes the values of the template.
+
+The budget has a *slot* for each node or uncapped load, and *headroom* is the part of it that is not
+drawn. The rack's power document lists its budget under the legacy key `currencies`.
+"""
+
+from functools import partial
+from typing import Any
+
+from esnode.insights.history.minutes import series
+from esnode.model.documents.cluster import RackStatus
+from esnode.model.documents.currents import CircuitCurrentStatus, MeterCurrentsStatus
+from esnode.model.documents.power import DomainStatus, SlotStatus
+from esnode.model.documents.verdict import RackVerdict
+from esnode.model.routes.node import DEMAND, MINUTE_HISTORY
+from esnode.model.routes.power import RACK_HISTORY
+from esnode.power.forecast import record
+from esnode.power.wiring.ids import busway_tag, busway_tag_in, rack_tag, rack_tag_in
+from esnode.views.text.cluster_text import long_watts
+from esnode.views.text.currents import current_state, meter_notes, meter_title
+from esnode.views.text.limits import limit_facts
+from esnode.views.text.power import STATE_WORDS, headroom_parts, state_of_slot
+from esnode.views.web.charts import Chart, Line, time_chart
+from esnode.views.web.gpu_map import gpu_map
+from esnode.views.web.headline import rack_headline, work_of
+from esnode.views.web.highest_draws import highest_rows
+from esnode.views.web.job_text import by_attention
+from esnode.views.web.notices import alerts_of
+from esnode.views.web.scene import NotFound, Scene, together
+from esnode.views.web.trends import Trends, source_note, stored_series
+
+_JOBS_MAX = 25
+_METRICS = (record._RACK_DRAW, record._RACK_CAPS, record.BUDGET, record._RACK_PEAK)
+_MINUTE_METRICS = (series.MINUTE_DRAW, series.PARTIAL_DRAW, series.BOUND, series.PEAK)
+_WEEK_LIFETIME_SECONDS = 30.0
+
+
+async def read(scene: Scene) -> None:
+    """Fetch the page's documents."""
+    name = scene.address.subject
+    await scene.read_cluster(name)
+    if scene.cluster is None or _find(scene) is None:
+        return
+    reads = [
+        partial(scene.read_work, name),
+        partial(scene.read, "power", f"/v1/racks/{name}/power"),
+        partial(_read_week, scene, name),
+    ]
+    # Only this period is short enough for the demand record's means to hide no minute.
+    if name == scene.cluster["asked"]["rack"] and scene.address.period == "15m":
+        reads.append(partial(scene.read_history, "demand", "/v1/demand", _METRICS))
+    await together(*reads)
+
+
+async def _read_week(scene: Scene, rack: str) -> None:
+    """Fetch the highest draws, and then the chart from the node with the longest record."""
+    await scene.read("week", RACK_HISTORY.target(rack), _WEEK_LIFETIME_SECONDS)
+    week = scene.document_of("week", RACK_HISTORY)
+    if week and week["nodes"]:
+        metrics = [f'{name}{{domain="rack:{rack}"}}' for name in _MINUTE_METRICS]
+        await scene.read_minutes(week["nodes"][0], metrics)
+
+
+def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
+    """Return the values of `rack.html`."""
+    name = scene.address.subject
+    cluster = scene.cluster
+    if cluster is None or (rack := _find(scene)) is None:
+        raise NotFound(f"There is no rack named {name} in this cluster.")
+    verdict = rack["verdict"]
+    # `currencies` is the JSON key of the list of power domains.
+    domains_of_rack: list[DomainStatus] = scene.document("power").get("currencies", [])
+    domain = next(iter(domains_of_rack), None)
+    jobs = [job for job in scene.jobs if scene.racks_of_nodes.get(job["node_name"]) == name]
+    domains = cluster.get("domains", ())
+    busway_tags = {busway_tag(summary["id"]) for summary in domains if name in summary["racks"]}
+    headroom = []
+    if domain and verdict["usable_watts"] is not None:
+        headroom = headroom_parts(domain | {"verdict": verdict})
+    return {
+        "title": f"Rack {name}",
+        "rack": rack,
+        "verdict": verdict,
+        "headline": rack_headline({name: verdict}),
+        "work": work_of({name: verdict}),
+        "chart": _chart(scene, trends, verdict),
+        "highest": highest_rows(scene.document_of("week", RACK_HISTORY), name),
+        "slots": list(map(_slot, domain["slots"])) if domain else [],
+        "currents": list(map(_currents, domain.get("currents", ()))) if domain else [],
+        "headroom": headroom,
+        "limits": limit_facts(domain) if domain else [],
+        "circuits": [
+            summary
+            for summary in domains
+            if rack_tag_in(summary["id"]) == rack_tag(name)
+            or busway_tag_in(summary["id"]) in busway_tags
+        ],
+        "domains": [
+            summary
+            for summary in domains
+            if name in summary["racks"] and not rack_tag_in(summary["id"])
+        ],
+        "alerts": alerts_of(scene, lambda alert: alert["rack"] == name),
+        "map": gpu_map(scene, name),
+        "jobs": by_attention(jobs)[:_JOBS_MAX],
+        "job_count": len(jobs),
+    }
+
+
+def _find(scene: Scene) -> RackStatus | None:
+    racks = scene.cluster["racks"] if scene.cluster else ()
+    return next((rack for rack in racks if rack["id"] == scene.address.subject), None)
+
+
+def _slot(slot: SlotStatus) -> dict[str, Any]:
+    state = state_of_slot(slot)
+    return {**slot, "state": state, "level": STATE_WORDS.get(state, "info")}
+
+
+def _currents(meter: MeterCurrentsStatus) -> dict[str, Any]:
+    return {
+        "id": meter["meter"],
+        "title": meter_title(meter),
+        "notes": meter_notes(meter),
+        "circuits": list(map(_circuit, meter["circuits"])),
+    }
+
+
+def _circuit(circuit: CircuitCurrentStatus) -> dict[str, Any]:
+    level, state = current_state(circuit)
+    bar = {
+        "draw_watts": circuit["amperes"],
+        "budget_watts": circuit["continuous_amperes"],
+        "peak_watts": circuit["rating_amperes"],
+    }
+    return {**circuit, "level": level, "state": state, "bar": bar}
+
+
+def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
+    demand = scene.document_of("demand", DEMAND)
+    is_fine = bool(demand and demand["series"])
+    history = demand if is_fine else scene.document_of("minutes", MINUTE_HISTORY)
+
+    def line(label: str, style: str, metrics: tuple[str, ...], watts: int | None) -> Line:
+        key = "rack", scene.address.subject, label
+        points = trends.points(key, watts, stored_series(history, *metrics))
+        return Line(label, style, points, is_bound=style in ("budget", "peak"))
+
+    bounds = [watts for watts in (verdict["budget_watts"], verdict["limit_watts"]) if watts]
+    # In the same line, a partial sum would look like a drop in the rack's draw.
+    draw = verdict["draw_watts"]
+    whole, part = (draw, None) if verdict["is_draw_complete"] else (None, draw)
+    lines = [
+        line("Draw", "draw", (record._RACK_DRAW, series.MINUTE_DRAW), whole),
+        line("Draw of the reporting nodes", "gpu1", (series.PARTIAL_DRAW,), part),
+        line("Caps", "caps", (record._RACK_CAPS,), verdict["caps_watts"]),
+        line(
+            "Limit" if verdict["limit_watts"] else "Budget",
+            "budget",
+            (record.BUDGET, series.BOUND),
+            min(bounds, default=None),
+        ),
+        line("Peak", "peak", (record._RACK_PEAK, series.PEAK), verdict["peak_watts"]),
+    ]
+    if history and history["series"] and not is_fine:  # the minute history has no caps
+        lines = [line for line in lines if line.style != "caps"]
+    note = source_note(scene, history, "Means" if is_fine else "The highest minute")
+    return time_chart("Power", lines, long_watts, note, scene.clock)

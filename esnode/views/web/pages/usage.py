@@ -1,0 +1,77 @@
+"""The usage report by user and by job, with the hours in which held GPUs were unused.
+
+A GPU is *held* while it is allocated to a job. The web view first calls `read`, which fetches the
+report into a `Scene`, and then `describe`, which computes the values of the template.
+"""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from esnode.model.documents.report import ReportRow, UsageReport
+from esnode.model.routes.control import REPORT
+from esnode.views.text.usage import (
+    figure_cells,
+    row_labels,
+    usage_notes,
+    usage_warnings,
+)
+from esnode.views.web.scene import Scene
+from esnode.views.web.trends import Trends
+
+_ROWS_MAX = 50
+_NOT_HELD = ("idle", "unobserved")
+"""The kinds of row that count GPU time without a job. They are listed last."""
+
+
+class UsageRow(NamedTuple):
+    """A row of `esnode report`."""
+
+    name: str
+    user: str
+    cells: Mapping[str, str]
+    """By the CLI's column name."""
+    figures: ReportRow
+
+
+class UsageTable(NamedTuple):
+    """The rows with the most unused hours, then those with the most hours."""
+
+    rows: list[UsageRow]
+    omitted_count: int
+    highest_hours: float
+
+
+async def read(scene: Scene) -> None:
+    """Fetch the page's documents."""
+    await scene.read_cluster()
+    for by in ("user", "job"):
+        await scene.read_usage(by, scene.address.period)
+
+
+def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
+    """Return the values of `usage.html`."""
+    report = scene.document_of("user", REPORT)
+    errors = [scene.answers[by].error for by in ("user", "job") if scene.answers[by].error]
+    warnings = [*errors, *(usage_warnings(report) if report else ())]
+    return {
+        "title": "Usage",
+        "total": report["total"] if report else None,
+        "total_cells": figure_cells(report["total"]) if report else {},
+        "by_user": _table(report),
+        "by_job": _table(scene.document_of("job", REPORT)),
+        "warnings": list(dict.fromkeys(warnings))[:_ROWS_MAX],
+        "notes": list(usage_notes(report)) if report else [],
+    }
+
+
+def _table(report: UsageReport | None) -> UsageTable:
+    def rank(row: ReportRow) -> tuple[bool, float, float]:
+        return row["kind"] in _NOT_HELD, -(row.get("unused_gpu_hours") or 0.0), -row["gpu_hours"]
+
+    rows = sorted(report["rows"] if report else (), key=rank)
+    shown = []
+    for row in rows[:_ROWS_MAX]:
+        name, _, _, user = row_labels(row)
+        shown.append(UsageRow(name, user, figure_cells(row), row))
+    highest = max((row.figures["gpu_hours"] for row in shown), default=0.0)
+    return UsageTable(shown, len(rows) - len(shown), highest)

@@ -1,0 +1,131 @@
+"""The template environment. Templates format values with the CLI's functions."""
+
+import re
+import zlib
+from collections.abc import Callable, Mapping
+from functools import partial
+
+import jinja2
+from markupsafe import Markup, escape
+
+from esnode.model.documents.cluster import ClusterSummary
+from esnode.model.documents.verdict import RackVerdict
+from esnode.views.text import fields
+from esnode.views.text import verdict as _verdict
+from esnode.views.text.cluster_text import (
+    _partial_count,
+    long_watts,
+    percent,
+    quantity,
+    short_duration,
+)
+from esnode.views.text.currents import amperes_text
+from esnode.views.text.free_gpus import counts_text, state_word
+from esnode.views.text.jobs import job_state
+from esnode.views.text.power import _usable_prefix
+from esnode.views.text.queue import start_unix_seconds
+from esnode.views.text.text import UNKNOWN, duration, number, one_line, size
+from esnode.views.text.usage import amount_text, unused_hours_text
+from esnode.views.web import job_text
+from esnode.views.web.address import link
+from esnode.views.web.bars import power_bar, share_text
+
+_COMMAND = re.compile("`([^`]+)`")
+_STATE_LEVELS = {
+    **dict.fromkeys(("alive", "healthy", "ok", "running", "succeeded", "enforcing", "free"), "ok"),
+    **dict.fromkeys(
+        ("degraded", "suspect", "unreachable", "interrupted", "unknown", "closed"), "warning"
+    ),
+    **dict.fromkeys(("failed", "dark", "isolated", "down", "faulty", "lost"), "critical"),
+}
+
+
+def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
+    """Return an environment that escapes every value."""
+    environment = jinja2.Environment(
+        loader=jinja2.PackageLoader(__package__),
+        autoescape=True,
+        finalize=_displayable,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
+    environment.globals.update(
+        link=link,
+        asset=lambda name: link(asset=name, v=f"{zlib.crc32(assets[name]):08x}"),
+        power_bar=power_bar,
+        share=share_text,
+    )
+    environment.filters.update(
+        prose=_prose,
+        expected_start=start_unix_seconds,
+        sentence=lambda text: text[:1].upper() + text[1:],
+        level=lambda state: _STATE_LEVELS.get(state, "info"),
+        watts=long_watts,
+        amperes=amperes_text,
+        percent=_percent,
+        celsius=partial(number, unit="°C"),
+        number=number,
+        size=size,
+        duration=duration,
+        age=short_duration,
+        since=lambda moment: duration(fields.seconds_since(moment)),
+        measured_watts=partial(_quantity, write=long_watts),
+        total_draw=_total_draw,
+        measured_percent=partial(_quantity, write=_percent),
+        measured_celsius=partial(_quantity, write=partial(number, unit="°C")),
+        amount=amount_text,
+        unused_hours=unused_hours_text,
+        gpu_model=fields.gpu_model,
+        protection=_verdict.protection_text,
+        protection_level=_verdict.protection_level,
+        of_bound=_of_bound,
+        draw=_verdict.draw_text,
+        usable_prefix=_usable_prefix,
+        slowdown_sentence=_verdict.slowdown_text,
+        unused_sentence=_verdict.unused_text,
+        job_state=job_state,
+        run_seconds=job_text.run_seconds,
+        gpu_state=state_word,
+        gpu_counts=counts_text,
+        job_speed=job_text.speed_text,
+        job_remark=job_text.remark,
+    )
+    return environment
+
+
+def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[float], str]) -> str:
+    return quantity(value, write, is_last_known=is_last_known)
+
+
+def _total_draw(group: ClusterSummary) -> str:
+    """A total that lacks some nodes is a lower bound."""
+    total = group["power"]["total_draw_watts"]
+    is_partial = bool(_partial_count(total))
+    text = quantity(total, long_watts)
+    return f"at least {text}" if is_partial else text
+
+
+def _of_bound(verdict: RackVerdict) -> str:
+    """Name what bounds a rack's draw now, which can be less than its budget."""
+    if limit_watts := verdict.get("limit_watts"):
+        return (
+            f"of {long_watts(limit_watts)} {'fallback' if verdict.get('is_fallback') else 'limit'}"
+        )
+    return f"of {long_watts(verdict['budget_watts'])}" if verdict["budget_watts"] else ""
+
+
+def _percent(ratio: float | None) -> str:
+    return UNKNOWN if ratio is None else f"{percent(ratio)}%"
+
+
+def _displayable(value: object) -> object:
+    """Show None as unknown, and replace control characters, which could reorder the text."""
+    if value is None:
+        return UNKNOWN
+    return one_line(value) if type(value) is str else value
+
+
+def _prose(text: str) -> Markup:
+    """Set `commands` as code. The text is escaped first, so it cannot add markup."""
+    return Markup(_COMMAND.sub(r"<code>\1</code>", str(escape(one_line(text)))))

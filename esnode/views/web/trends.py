@@ -1,0 +1,103 @@
+"""The points of charts: a node's stored history, or else what open pages have seen."""
+
+from collections import deque
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from esnode.base.clock import unix_seconds
+from esnode.model.documents.history import HistoryDocument
+from esnode.views.text.text import duration
+from esnode.views.web.scene import Scene
+
+Point = tuple[float, float | None]
+"""A Unix time and a value. None is a gap."""
+
+_SERIES_MAX = 128
+_POINTS_MAX = 300
+_GAP_SECONDS = 60.0
+"""A longer time between two samples means that no page was open."""
+_FINE_STEP_SECONDS_MAX = 120.0
+_GAP_STEPS = 2.5
+"""Stored points that are more than this many steps apart have a gap between them."""
+
+
+class Stored(NamedTuple):
+    """A series of the local history, averaged over steps."""
+
+    points: Sequence[Point] = ()
+    step_seconds: float = 0.0
+
+
+_NOT_STORED = Stored()
+
+
+class Trends:
+    """Remembers the latest values of the series that pages have shown."""
+
+    def __init__(self) -> None:
+        self._series: dict[Hashable, deque[Point]] = {}
+
+    def points(
+        self, key: Hashable, value: float | None, stored: Stored = _NOT_STORED
+    ) -> list[Point]:
+        """Note the present value. Return the stored points, and then the newer samples."""
+        now = unix_seconds()
+        # Removing and inserting the series again keeps the dictionary in order of last use.
+        samples = self._series.pop(key, None) or deque(maxlen=_POINTS_MAX)
+        self._series[key] = samples
+        if len(self._series) > _SERIES_MAX:
+            del self._series[next(iter(self._series))]
+        if samples:
+            last_time, _ = samples[-1]
+            if now < last_time:  # the clock was set back
+                samples.clear()
+        samples.append((now, value))
+        if not stored.points:
+            return list(_with_gaps(samples, _GAP_SECONDS))
+        gap_seconds = max(_GAP_SECONDS, _GAP_STEPS * stored.step_seconds)
+        stored_until, _ = stored.points[-1]
+        newer = [sample for sample in samples if sample[0] > stored_until + stored.step_seconds]
+        if stored.step_seconds > _FINE_STEP_SECONDS_MAX:
+            newer = []  # they would all fall into one pixel
+        return list(_with_gaps([*stored.points, *(newer or [samples[-1]])], gap_seconds))
+
+
+def stored_series(history: HistoryDocument | None, *names: str, **labels: str) -> Stored:
+    """Return the points of the series with these labels and any of these names, in time order."""
+    if history is None:
+        return _NOT_STORED
+    points = sorted(
+        (at_ms / 1000, value)
+        for series in history.get("series", ())
+        if series["name"] in names and labels.items() <= series["labels"].items()
+        for at_ms, value in series["points"]
+    )
+    return Stored(points, (history.get("step_ms") or 0) / 1000)
+
+
+def recent_value(stored: Stored) -> float | None:
+    """Return the last stored value, unless recording has stopped since."""
+    if not stored.points:
+        return None
+    at, value = stored.points[-1]
+    return value if unix_seconds() - at <= _GAP_SECONDS + _GAP_STEPS * stored.step_seconds else None
+
+
+def _with_gaps(points: Iterable[Point], gap_seconds: float) -> Iterator[Point]:
+    """Interrupt the line where nothing was recorded, because joining it would invent readings."""
+    previous = None
+    for at, value in points:
+        if previous is not None and at - previous > gap_seconds:
+            yield at, None
+        yield at, value
+        previous = at
+
+
+def source_note(scene: Scene, history: HistoryDocument | None, figure: str = "Means") -> str:
+    """Say where a chart's points come from, or why none is stored."""
+    if history is None or not history.get("series"):
+        answer = scene.answers.get("minutes")
+        error = answer and (answer.error or answer.document.get("recording_error"))
+        reason = f" {error[:1].upper()}{error[1:]}." if error else ""
+        return f"Read while this page was open.{reason}"
+    return f"{figure} of each {duration((history['step_ms'] or 0) / 1000)}."

@@ -1,0 +1,1 @@
+"""Starts agents, as processes or inside the test."""

@@ -1,0 +1,1 @@
+"""Nodes that gossip, and the networks between them."""

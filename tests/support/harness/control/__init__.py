@@ -1,0 +1,1 @@
+"""Automatic actions, and the analysis of what happened."""

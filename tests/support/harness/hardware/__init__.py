@@ -1,0 +1,1 @@
+"""GPUs and sensors whose readings a test controls."""

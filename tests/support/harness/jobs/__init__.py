@@ -1,0 +1,1 @@
+"""Runs, queues and migrates jobs."""

@@ -1,0 +1,1 @@
+"""Disposable machines: namespaces, systemd, QEMU and Wine."""

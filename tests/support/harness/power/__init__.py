@@ -1,0 +1,1 @@
+"""Racks under a budget, and the parts of their power control."""

@@ -1,8 +1,0 @@
-"""Finds the processes of jobs by the tag in their environment."""
-
-from esnode.workloads._process.processes import PROC, scan_tagged
-from esnode.workloads.supervisor.processes import EnvironmentReader
-
-
-def find_tagged(proc=PROC):
-    return scan_tagged(EnvironmentReader(), proc).named

@@ -1,0 +1,1 @@
+"""Runs training programs, with and without the hook."""

@@ -1,0 +1,1 @@
+"""Reads what people see: terminals, pages, messages and the manual."""

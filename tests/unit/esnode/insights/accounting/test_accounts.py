@@ -1,0 +1,40 @@
+"""Tests how stored GPU usage is assigned to Slurm accounts.
+
+Also tests that the reported gain in speed is unknown if an older agent recorded a part of the
+usage.
+"""
+
+from esnode.insights.accounting.report import build_report
+from esnode.insights.accounting.store import UsageStore
+from esnode.insights.accounting.usage import Bucket, Consumer, Usage, UsageQuery
+
+
+def report_of(store, by):
+    query = UsageQuery(by=by)
+    return build_report(query, [("n1", "r01", store.page(query, ""))], {}, 1e6)
+
+
+def job(number, hour=1, **work):
+    return {Bucket(hour, Consumer("slurm", number, "train", "ana"), ""): Usage(3600, **work)}
+
+
+def test_account_covers_a_jobs_earlier_rows_but_not_an_older_job_with_its_id(tmp_path):
+    def hours():
+        return {row["name"]: row["gpu_hours"] for row in report_of(store, "account")["rows"]}
+
+    store = UsageStore(tmp_path)
+    store.add(job("1") | job("2"), b"")
+    assert hours() == {"": 2}
+
+    store.add(job("1", hour=2), b"", accounts={("slurm", "1"): "physics"})
+    store.add(job("1", hour=9), b"", accounts={("slurm", "1"): "biology"})
+    assert hours() == {"": 1, "physics": 2, "biology": 1}
+
+
+def test_points_are_unknown_if_an_older_agent_recorded_a_part(tmp_path):
+    store, older = UsageStore(tmp_path), {"static_work": 60, "gained_work": 30}
+    store.add(job("1", compared_work=100, compared_static_work=60, **older), b"")
+    assert report_of(store, "job")["total"]["gained_points"] == 30
+
+    store.add(job("2", **older), b"")
+    assert report_of(store, "job")["total"]["gained_points"] is None

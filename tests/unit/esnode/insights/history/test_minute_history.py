@@ -1,0 +1,126 @@
+"""The agent stores a summary of its rack's power for each minute.
+
+Tests that the stored and served figures equal a direct calculation from the readings.
+"""
+
+import random
+from statistics import fmean
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode.agent.api.minute_history import MinuteHistoryApi, _Options
+from esnode.config import Config
+from esnode.insights.history.minutes import highest, series
+from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
+from esnode.model.domain_draw import Load, add_loads
+from tests.support.builders.snapshots import rich_snapshot
+
+START = 1_800_000_000
+BUDGET, PEAK = 5000, 6000
+
+
+class Rack:
+    """Feeds a recorder one reading a second, and writes each sample at once."""
+
+    def __init__(self, folder):
+        self.seconds = 0
+        self.readings = []
+        self.recorder = MinuteRecorder(folder, Config(), lambda: self.readings, self.clock)
+        self.api = MinuteHistoryApi(self.recorder, SimpleNamespace(), self.clock)
+        self.snapshot = rich_snapshot()
+
+    def clock(self):
+        return START + self.seconds
+
+    def play(self, draws, budget=BUDGET, *, is_complete=True):
+        for watts in draws:
+            self.seconds += 1
+            loads = [Load(watts)] if is_complete else [Load(watts), Load(None)]
+            self.readings = [DomainReading("rack:r01", add_loads(loads, None, budget), PEAK)]
+            written_at = self.recorder._tick_seconds
+            self.recorder.observe(replace(self.snapshot, taken_at_seconds=self.seconds))
+            if self.recorder._tick_seconds != written_at:
+                self.recorder.record(self.seconds, *self.recorder._latest())
+
+    async def highest(self):
+        return {record["bound"]: record for record in await self.api._highest_draws()}
+
+    async def points(self, metric, seconds):
+        (found, *_) = (await self.api._series(_Options(metric=metric, seconds=seconds)))["series"]
+        return [value for _, value in found["points"]]
+
+
+@pytest.fixture
+def rack(tmp_path):
+    made = Rack(tmp_path)
+    yield made
+    made.recorder.close()
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_highest_minute_is_that_of_any_sixty_readings(rack, seed):
+    rng = random.Random(seed)
+    draws = [rng.randint(3000, 5900) for _ in range(900)]
+
+    rack.play([*draws, *[1000] * 130])
+
+    found = await rack.highest()
+    assert found["budget"]["draw_watts"] == round(
+        max(fmean(draws[at : at + 60]) for at in range(841))
+    )
+    assert (found["peak"]["draw_watts"], found["peak"]["bound_watts"]) == (max(draws), PEAK)
+    assert found["budget"]["over_minutes"] == found["peak"]["over_minutes"] == 0
+
+
+async def test_one_minute_over_budget_stays_visible_in_a_week(rack):
+    rack.play([3000] * 630 + [5400] * 60 + [3000] * 600)
+
+    assert (await rack.highest())["budget"]["over_minutes"] >= 1
+    assert max(await rack.points(series.MINUTE_DRAW, 7 * 86_400)) == 5400
+
+
+async def test_cut_is_no_overload_and_no_budget_is_averaged(rack):
+    rack.play([4800] * 330)
+    rack.play([2900] * 330, budget=3000)
+
+    assert (await rack.highest())["budget"]["over_minutes"] == 0
+    assert set(await rack.points(series.BOUND, 3600)) == {BUDGET, 3000}
+    assert set(await rack.points(series.BOUND, 86_400)) <= {BUDGET, 3000}
+
+
+async def test_draw_without_a_node_is_kept_apart_as_a_lower_bound(rack):
+    rack.play([2000] * 200)
+    rack.play([4000] * 200, is_complete=False)
+
+    record = (await rack.highest())["budget"]
+    assert (record["draw_watts"], record["is_draw_complete"]) == (4000, False)
+    assert 0 < record["partial_minutes"] < record["recorded_minutes"]
+    assert set(await rack.points(series.MINUTE_DRAW, 3600)) == {2000}
+
+
+async def test_first_minute_has_no_record_and_no_error(rack):
+    rack.play([2000] * 30)
+
+    document = await rack.api._series(_Options())
+    assert (document["series"], document["recording_error"]) == ([], None)
+    assert not rack.recorder.folder.exists()
+
+
+async def test_gpus_are_recorded_without_a_budget(rack):
+    rack.recorder._read_domains = list
+    rack.play([0] * 130)
+
+    used_bytes = rack.snapshot.gpus[0].reading.memory_used_bytes
+    uuid = rack.snapshot.gpus[0].uuid
+    points = await rack.points(f'{series.GPU_MEMORY}{{uuid="{uuid}"}}', 900)
+    assert points[0] == pytest.approx(used_bytes, abs=2**23)
+
+
+def test_node_that_was_down_hides_no_overload_of_its_peers():
+    record = {"domain": "rack:r01", "bound": "budget", "bound_watts": BUDGET, "partial_minutes": 0}
+    long = record | {"draw_watts": 4000, "recorded_minutes": 900, "over_minutes": 0}
+    short = record | {"draw_watts": 5200, "recorded_minutes": 30, "over_minutes": 2}
+
+    assert highest.merge([long, short]) == [short | {"recorded_minutes": 900}]
