@@ -82,14 +82,15 @@ class OwnershipJournal(Protocol):
 
 class AdmissionPolicy(Protocol):
     """Admission checks and resource reservations for incoming jobs.
-    `giver` is the source node, and a *place* is a reservation of resources.
+
+    A *place* is a reservation of resources.
     """
 
-    def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
+    def why_no_place(self, job: str, source: NodeId, work: bytes) -> str:
         """Reserve resources; return the reason for failure, or an empty string."""
         ...
 
-    def why_never(self, giver: NodeId, work: bytes) -> str:
+    def why_never(self, source: NodeId, work: bytes) -> str:
         """Return why the job can never run on this node, or an empty string."""
         ...
 

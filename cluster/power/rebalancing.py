@@ -48,7 +48,7 @@ AllocationPolicy = Callable[[int, Mapping[NodeId, PowerDemand], int], Mapping[No
 class Transfer(NamedTuple):
     """A proposed transfer of shares."""
 
-    giver: NodeId
+    donor: NodeId
     to: NodeId
     shares: int
 

@@ -43,16 +43,16 @@ class EvictionAuthorizer:
         self._interval_seconds = interval_seconds
         self._tickets: dict[str, Ticket] = {}
 
-    async def ask(self, wish: MigrationProposal, job: Job, to: str) -> JobActionPermit:
+    async def ask(self, migration: MigrationProposal, job: Job, to: str) -> JobActionPermit:
         """Request a permit to migrate the job to node `to`."""
-        if wish.cause is MigrationCause.DRAIN:
-            line = f"job {job.id} ({job.name}) is migrating to {to}: {wish.evidence}"
+        if migration.cause is MigrationCause.DRAIN:
+            line = f"job {job.id} ({job.name}) is migrating to {to}: {migration.evidence}"
             await self._executor.audit_event(line, target=f"job {job.id}")
             return JobActionPermit()
-        verdict = await self._executor.authorize(self._proposal(wish, job, to))
+        verdict = await self._executor.authorize(self._proposal(migration, job, to))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
-            if wish.cause is MigrationCause.HOT:
+            if migration.cause is MigrationCause.HOT:
                 self._on_heat_evacuation(job.gpus)
             return JobActionPermit(ticket=verdict.ticket.id)
         return JobActionPermit(

@@ -2,7 +2,7 @@
 
 The job scheduler plans to stop lower-priority jobs, the *victims*, to make room for a waiting job.
 The *guardrails* rate-limit such automatic actions. If they approve, they issue a *ticket*, which
-stays open until `follow` records the result. A parameter named `book` is the node's job table.
+stays open until `follow` records the result.
 
 A plan is one action: all of its victims are authorized, or none.
 """
@@ -48,18 +48,21 @@ class PreemptionAuthorizer:
         self._tickets: dict[str, Ticket] = {}
 
     async def ask(
-        self, request: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
+        self,
+        request: PreemptionRequest,
+        job_table: JobTable,
+        pids_of: Callable[[JobId], Sequence[int]],
     ) -> JobActionPermit:
         """Request a permit for a preemption plan."""
         for victim in request.victims:
-            job = book.get(victim.job)
+            job = job_table.get(victim.job)
             if job is None:
                 return JobActionPermit(refusal=f"job {victim.job} no longer exists")
             pids = pids_of(victim.job)
             reason = await trio.to_thread.run_sync(why_job_protected, job, pids)
             if reason:
                 return JobActionPermit(refusal=f"{shown(job)} cannot be preempted: {reason}")
-        verdict = await self._executor.authorize(self.proposal(request, book))
+        verdict = await self._executor.authorize(self.proposal(request, job_table))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
             return JobActionPermit(ticket=verdict.ticket.id)
@@ -134,21 +137,22 @@ class PreemptionAuthorizer:
         )
         return (*items, gpus_freed)
 
-    async def follow(self, ticket: str, request: PreemptionRequest, book: JobTable) -> None:
+    async def follow(self, ticket: str, request: PreemptionRequest, job_table: JobTable) -> None:
         """Wait, with timeouts, for the victims to stop and the job to start; record the result."""
-        victims = {victim.job: book.get(victim.job) for victim in request.victims}
+        victims = {victim.job: job_table.get(victim.job) for victim in request.victims}
         with trio.move_on_after(max(map(_stop_timeout_seconds, victims.values()))):
             await _wait_until(
-                lambda: all(_has_attempt_ended(book, job) for job in victims.values())
+                lambda: all(_has_attempt_ended(job_table, job) for job in victims.values())
             )
-        have_stopped = all(_has_attempt_ended(book, job) for job in victims.values())
+        have_stopped = all(_has_attempt_ended(job_table, job) for job in victims.values())
         started_at = trio.current_time()
         with trio.move_on_after(START_SECONDS if have_stopped else 0.0):
-            await _wait_until(lambda: not _is_waiting(book.get(request.for_job)))
-        waiting_job = book.get(request.for_job)
+            await _wait_until(lambda: not _is_waiting(job_table.get(request.for_job)))
+        waiting_job = job_table.get(request.for_job)
         has_started = not _is_waiting(waiting_job)
         phases = [
-            f"{shown(book.get(job_id), job_id)} is {_phase(book.get(job_id))}" for job_id in victims
+            f"{shown(job_table.get(job_id), job_id)} is {_phase(job_table.get(job_id))}"
+            for job_id in victims
         ]
         name = shown(waiting_job, request.for_job)
         delay_seconds = trio.current_time() - started_at

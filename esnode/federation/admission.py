@@ -19,7 +19,7 @@ class Membership(Protocol):
     """The agent's current membership state."""
 
     host: "ClusterHost | None"
-    trouble_code: str
+    error_code: str
 
 
 async def wait_for_admission(membership: Membership, keys: NodeKeys) -> bool:
@@ -31,7 +31,7 @@ async def wait_for_admission(membership: Membership, keys: NodeKeys) -> bool:
             has_new_identity = host is not None and host.keys.identity == keys.identity
             if host is not None and has_new_identity and host.is_accepted:
                 return True
-            if membership.trouble_code == "cluster-unavailable":
+            if membership.error_code == "cluster-unavailable":
                 return False
             await trio.sleep(0.05)
     return False

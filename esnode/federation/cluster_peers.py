@@ -100,11 +100,11 @@ class ClusterPeers:
         cluster = self._cluster
         if cluster.host and not cluster.host.peer.roster.is_local_node_admitted:
             return "this node is still joining the cluster"
-        if cluster.host or cluster.trouble_code == "withdrawn":
+        if cluster.host or cluster.error_code == "withdrawn":
             return ""
         if not is_node(self._folder) or has_left(self._folder):
             return ""
-        if cluster.trouble_code == UNAVAILABLE:
+        if cluster.error_code == UNAVAILABLE:
             return f"the cluster service cannot run: {cluster.error}"
         return "the cluster service is starting"
 
@@ -217,7 +217,7 @@ class ClusterPeers:
             return "another agent is using the node's key"
         return "the node is leaving the cluster" if status.is_leaving else ""
 
-    def decrees(self) -> WorkloadCommands:
+    def operator_commands(self) -> WorkloadCommands:
         """Return the operator drain and reclaim commands known to this node."""
         # A removed node must still stop its reclaimed jobs.
         host = self._cluster.host or self._cluster.removed_host

@@ -71,7 +71,7 @@ class MigrationPeers(Protocol):
         """Return why cluster scheduling is suspended; empty if it is not."""
         ...
 
-    def decrees(self) -> WorkloadCommands:
+    def operator_commands(self) -> WorkloadCommands:
         """Return the operator drain and reclaim commands known to this node."""
         ...
 

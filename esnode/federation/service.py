@@ -132,7 +132,7 @@ class ClusterService:
         """The stopped host of a removed node, whose operator log may reclaim its jobs."""
         self.error = _NO_CLUSTER
         """Reason why no host is running; empty while one is."""
-        self.trouble_code = "no-cluster"
+        self.error_code = "no-cluster"
         """The machine-readable form of `error`, such as ``no-cluster`` or ``withdrawn``."""
         self._note_start()
         self._make_state: Callable[[], NodeState] | None = None
@@ -164,19 +164,19 @@ class ClusterService:
 
     def start_problem(self) -> str:
         """Say why this member is out of its cluster, while its start is retried."""
-        is_retrying = self.trouble_code == UNAVAILABLE
+        is_retrying = self.error_code == UNAVAILABLE
         return f"The node is out of its cluster: {self.error}" if is_retrying else ""
 
     def _note_start(self) -> None:
         """A member whose identity is still to be read must not say that it is in no cluster."""
         folder = node_folder(self._folder)
-        if self.trouble_code == "no-cluster" and is_node(folder) and not has_left(folder):
+        if self.error_code == "no-cluster" and is_node(folder) and not has_left(folder):
             self._set_error(_STARTING, code="starting")
 
     async def _wait_for_start(self) -> None:
         """Wait briefly while the membership starts, so that a request gets its real answer."""
         with trio.move_on_after(_START_WAIT_SECONDS):
-            while self.trouble_code == "starting":  # noqa: ASYNC110  # several tasks change it
+            while self.error_code == "starting":  # noqa: ASYNC110  # several tasks change it
                 await trio.sleep(_START_POLL_SECONDS)
 
     async def _run_incarnation(self) -> float:
@@ -206,9 +206,9 @@ class ClusterService:
             self.removed_host = self.host if is_removed else None
             self.host = None
             if self._power is not None:
-                self._power.detach_host(self.error if self.trouble_code == UNAVAILABLE else "")
+                self._power.detach_host(self.error if self.error_code == UNAVAILABLE else "")
         # The task that stopped the host may have been cancelled before signalling: check again.
-        return float("inf") if self.trouble_code == "withdrawn" else 0.0
+        return float("inf") if self.error_code == "withdrawn" else 0.0
 
     async def _run_host(self, keys: NodeKeys) -> None:
         bind = self._config.cluster_bind
@@ -267,7 +267,7 @@ class ClusterService:
         if self._power is not None:
             self._power.attach_host(host)
         self.error = ""
-        self.trouble_code = ""
+        self.error_code = ""
         identity = host.keys.identity
         log.info(
             "cluster_joined",
@@ -296,7 +296,7 @@ class ClusterService:
         if is_error and line != self.error:
             log.warning("cluster_unavailable", detail=line)
         self.error = line
-        self.trouble_code = code
+        self.error_code = code
 
     def _handle_effect(self, effect: "Effect") -> None:
         if self._power is not None:
@@ -444,7 +444,7 @@ class ClusterService:
         if self.host is not None and self.host.withdrawn is not None:
             self._on_host_stopped(self.host)  # the node has just been removed
         if self.host is None or self.host.withdrawn is not None:
-            raise NotInCluster(self.error, self.trouble_code)
+            raise NotInCluster(self.error, self.error_code)
         return self.host
 
     async def join(self, token: str, name: str | None) -> tuple[NodeKeys, bool]:
@@ -543,7 +543,7 @@ class ClusterService:
     def _archive_withdrawn_identity(self, invite: OpenedInvite) -> None:
         """Archive a removed or revoked node's identity so that it joins with a new key."""
         host = self.host
-        is_withdrawn = self.trouble_code == "withdrawn" or (host and host.withdrawn is not None)
+        is_withdrawn = self.error_code == "withdrawn" or (host and host.withdrawn is not None)
         if is_withdrawn and is_node(node_folder(self._folder)):
             lifecycle.archive_identity(self._folder, now_unix_seconds=int(unix_seconds()))
 

@@ -108,11 +108,11 @@ class MigrationNode:
         """Return the epoch at which an operator reassigned the job, or 0."""
         return self.decreed.get(job, 0)
 
-    def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
+    def why_no_place(self, job: str, source: NodeId, work: bytes) -> str:
         """Return why the job cannot be placed now; empty if it can."""
         return self.judgement.why_no_place(job)
 
-    def why_never(self, giver: NodeId, work: bytes) -> str:
+    def why_never(self, source: NodeId, work: bytes) -> str:
         """Return why the job can never run here; empty if it can."""
         return self.judgement.why_never("")
 

@@ -1,7 +1,4 @@
-"""No identifier uses one of the outdated terms that docs/compatibility.md lists.
-
-Only the tables that keep old names working may contain them.
-"""
+"""No identifier uses one of the outdated terms that docs/compatibility.md lists."""
 
 import ast
 import re
@@ -24,25 +21,13 @@ EXCEPTIONS = {
     r"\w*currenc(y|ies)": r"accounting|metrics|derive|registry|config|snapshot|meters|usage"
     r"|changing_node",
     r"fold_currency": "",
-    r"\w*neighbour\w*": r"drivers|readings|metrics|telemetry|topology|gpu_detail|probe_targets"
+    r"\w*neighbour\w*": r"drivers|model|metrics|telemetry|topology|gpu_detail|probe_targets"
     r"|builders|simulation|aiops|local_scheduler",
-    # Parameters, methods and attributes of released protocols.
-    "book": r"preemption|_placement/(decisions|local_scheduler)",
-    "decrees": r"migration|cluster_jobs|federation|components",
-    "giver": r"migration|rebalancing|fair_share",  # also a field of the named tuple `Transfer`
-    "trouble_code": r"federation|policy/engine|joiner|cluster_membership|test_cut_off",
-    "wish": r"eviction|evacuation",
-    # Keys of JSON documents and logs, and a flag.
-    "currency": r"schemas|power/governor|cli/power/members",
-    "currencies": r"schemas|tests/unit/esnode/cli",
+    # Keys of JSON documents and logs.
+    "currency": r"documents|power/node/governor",
+    "currencies": r"documents|tests/unit/esnode/cli",
     "last_heard_seconds": "",
-    "trouble": r"schemas|sdk/documents",
-    # A row in the alias tables would cost too much time or memory; the code says why.
-    "told": r"supervisor/spawn",
-    # Hypothesis reads the released signatures.
-    "book|currency|giver": r"test_ledger_bytes_properties",
-    # Test helpers that the unedited tests in tests/compat call.
-    "charter|judge": r"^tests/",
+    "trouble": r"documents",
 }
 """The identifiers that may keep a legacy word: a pattern for the whole name, and one for the paths
 in which it is allowed.

@@ -77,7 +77,7 @@ class UpgradingRack(MovingRack):
         return job
 
     def migrate(self, job, source, target):
-        runs = len(self.judge())
+        runs = len(self.verified_runs())
 
         def is_eligible():
             # A dry run exits with 0 even while the gate of a restarted target is closed.

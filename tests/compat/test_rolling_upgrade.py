@@ -84,7 +84,7 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, release):
         assert "all done" in rack.run("job", "logs", jobs["finished"])
         rack.run("job", "stop", jobs["running"], on=THREE)
         wait_until(lambda: rack.job(THREE, queued)["state"] == "succeeded", seconds=60, why="queue")
-        assert [epoch for epoch, _ in rack.judge()] == [1, 2, 3, 4]
+        assert [epoch for epoch, _ in rack.verified_runs()] == [1, 2, 3, 4]
         steps = [line.split()[1] for line in rack.output.read_text().splitlines()]
         assert steps.count("1") == 1, "the counter restarted from the beginning"
         assert rack.check_budget().violation_count == 0

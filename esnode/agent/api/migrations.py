@@ -104,7 +104,9 @@ def add_migration_views(
 
     @app.get("/v1/cluster/job-limits")
     async def job_limits(request: Request) -> Response:
-        return json_response(describe_queue_settings(migration_service.peers.decrees().queue))
+        return json_response(
+            describe_queue_settings(migration_service.peers.operator_commands().queue)
+        )
 
     @app.get("/v1/cluster/gpus")
     async def cluster_gpus(request: Request) -> Response:

@@ -235,7 +235,7 @@ def make_migration_service(
         backup_of=backups.status,
         peer_groups=exchange.fetch_groups,
         wait_for_queue=exchange.wait_until_informed,
-        limits_of=lambda owner: peers.decrees().queue.limits_of(user_of(owner)),
+        limits_of=lambda owner: peers.operator_commands().queue.limits_of(user_of(owner)),
         is_migrating=lambda job: job.id in outbound.migrations,
     )
     local_scheduler.attach(hooks)
@@ -254,7 +254,7 @@ def _connect_queue(
     """Give the local scheduler's queue its view of the cluster."""
     work = exchange.work
     queue = exchange.scheduler.queue
-    queue.rules = lambda: peers.decrees().queue
+    queue.rules = lambda: peers.operator_commands().queue
     queue.is_open = lambda: work.gate.is_open and not (work.error or why_closed(peers))
     queue.is_informed = exchange.is_informed
     queue.is_moving = lambda job: job in migration.outbound.migrations

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 @click.option(
     "--domain",
     "--currency",
-    "currency",
+    "domain",
     metavar="NAME",
     help="Only this power domain; default: the node's rack and every domain above.",
 )
@@ -44,7 +44,7 @@ def join(
     /,
     node: str,
     slot: str | None,
-    currency: str | None,
+    domain: str | None,
     is_sure: bool,
     as_json: bool,
     wait: str,
@@ -72,7 +72,7 @@ def join(
     seconds = seconds_of("--timeout", timeout)
     operator = open_operator(ctx, keys)
     slot = _default_slot(operator, node) if slot is None else slot
-    plan = operator.plan_join(node, slot, floor_watts=floor_watts, domain=currency)
+    plan = operator.plan_join(node, slot, floor_watts=floor_watts, domain=domain)
     context = plan.context
     layout = plan.layout
     for above in plan.above:
@@ -136,7 +136,7 @@ def _default_slot(operator: "Operator", node: str) -> str:
 @click.option(
     "--domain",
     "--currency",
-    "currency",
+    "domain",
     metavar="NAME",
     help="Power domain; default: the node's rack.",
 )
@@ -154,7 +154,7 @@ def retire(
     replace_with: str | None,
     slot: str | None,
     insist: bool,
-    currency: str | None,
+    domain: str | None,
     is_sure: bool,
     as_json: bool,
     wait: str,
@@ -186,7 +186,7 @@ def retire(
     plan = plan_retirement(
         session,
         node,
-        domain=currency,
+        domain=domain,
         evidence=evidence,
         replace_with=replace_with,
         slot=slot,

@@ -167,7 +167,7 @@ class PolicyEngine:
             is_member = is_node(folder) and not has_left(folder)
         except (CredentialsError, OSError):
             return None
-        return None if is_member and cluster.trouble_code != "withdrawn" else ()
+        return None if is_member and cluster.error_code != "withdrawn" else ()
 
     def _revisions(self) -> dict[str, Revision]:
         return {name: revision for name, (revision, _) in self.store.in_force.items()}

@@ -1,8 +1,9 @@
 """The agent's single entry point to cluster scheduling and migration.
 
-To *drain* a node is to stop giving it jobs and to migrate its jobs away. `peers.decrees()` returns
-the state that operators' signed commands have set, including the drained nodes. An *evacuation* is
-an automatic migration, caused by a drain, heat, a GPU fault, a power shortage or a policy.
+To *drain* a node is to stop giving it jobs and to migrate its jobs away.
+`peers.operator_commands()` returns the state that operators' signed commands have set, including
+the drained nodes. An *evacuation* is an automatic migration, caused by a drain, heat, a GPU fault,
+a power shortage or a policy.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -55,7 +56,9 @@ DRAINING_PREFIX = "the node is being drained: "
 def drain_reason_of(peers: MigrationPeers) -> str:
     """Return the reason that an operator gave for draining this node; empty if not drained."""
     local_node = peers.own()
-    return "" if local_node is None else peers.decrees().drained.get(local_node.node_id, "")
+    return (
+        "" if local_node is None else peers.operator_commands().drained.get(local_node.node_id, "")
+    )
 
 
 def why_closed(peers: MigrationPeers) -> str:

@@ -1,7 +1,7 @@
 """Admission checks for jobs from other nodes: user policy, files, disk space and capacity.
 
-In this module, `work` as a parameter is an encoded job, `giver` is the source node, and a *place*
-is a reservation of capacity. A function named `why_...` returns the reason for a refusal, or an
+In this module, `work` as a parameter is an encoded job, and a *place* is a reservation of capacity.
+A function named `why_...` returns the reason for a refusal, or an
 empty string if there is none.
 """
 
@@ -164,9 +164,9 @@ class JobAdmission:
             or self._disk_space_errors.get(digest, "")
         )
 
-    def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
+    def why_no_place(self, job: str, source: NodeId, work: bytes) -> str:
         """Reserve capacity for a job; return the reason on failure, else an empty string."""
-        if refusal := self._why_refused(giver, work):
+        if refusal := self._why_refused(source, work):
             return refusal
         if not self.work.gate.is_open:
             return f"job starts are blocked on the node: {self.work.gate.reason}"
@@ -188,7 +188,7 @@ class JobAdmission:
             refusals = self.scheduler.promise_room(stored_job, job_table, snapshot, now)
         return "; ".join(refusals)
 
-    def why_never(self, giver: NodeId, work: bytes) -> str:
+    def why_never(self, source: NodeId, work: bytes) -> str:
         """Return why the job cannot run here even with free capacity; empty if it can."""
         if self.work.error:
             return f"the destination is not accepting jobs: {self.work.error}"

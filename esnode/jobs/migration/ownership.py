@@ -89,7 +89,7 @@ class JournalOwnership:
 
     def decreed_epoch(self, job: str) -> int:
         """Return the epoch at which another node reclaimed the job; 0 if none did."""
-        command = self._peers.decrees().reclaimed.get(job)
+        command = self._peers.operator_commands().reclaimed.get(job)
         local_node = self._peers.own()
         if command is None or local_node is None or command.to_node == local_node.node_id:
             return 0

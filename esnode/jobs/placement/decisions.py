@@ -1,6 +1,6 @@
 """The interface between the workload manager and the local scheduler.
 
-In the signatures, `book` is the job table, `room` is a preemption request (it *makes room* for a
+In the signatures, `room` is a preemption request (it *makes room* for a
 queued job), and `leave` is a permit. The *guardrails* are the control plane's rules for automatic
 actions: they grant or refuse a permit, and write the audit log. A *victim* is a job that is
 preempted.
@@ -83,12 +83,15 @@ class PreemptionGuardrails(Protocol):
     """Authorizes preemptions and audits their outcome."""
 
     async def ask(
-        self, room: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
+        self,
+        room: PreemptionRequest,
+        job_table: JobTable,
+        pids_of: Callable[[JobId], Sequence[int]],
     ) -> JobActionPermit:
         """Request a permit to preempt; `pids_of` lists a job's processes."""
         ...
 
-    async def follow(self, ticket: str, room: PreemptionRequest, book: JobTable) -> None:
+    async def follow(self, ticket: str, room: PreemptionRequest, job_table: JobTable) -> None:
         """Wait for the preemption to succeed or fail, and record the outcome."""
         ...
 
@@ -125,7 +128,7 @@ class JobScheduler(Protocol):
         ...
 
     def explain(
-        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> JobExplanation:
         """Return a document that explains the job's placement or why it is pending."""
         ...
@@ -135,7 +138,7 @@ class JobScheduler(Protocol):
         ...
 
     def decide(
-        self, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> SchedulingResult:
         """Run one scheduling pass: starts, preemptions and pending reasons."""
         ...

@@ -2,8 +2,8 @@
 
 A *machine* is a `NodeCapacity`, the scheduler's model of the node. A *place* is a reservation of
 capacity for a job that is migrating here, and to make *room* is to preempt running jobs. A job with
-*patience* waits for a while for faster GPUs. In the signatures, `book` is the job table and `need`
-is a job's resource request.
+*patience* waits for a while for faster GPUs. In the signatures, `need` is a
+job's resource request.
 """
 
 from collections import Counter, deque
@@ -205,10 +205,9 @@ class LocalScheduler:
         return first_passed(allocation, self.queue.own_id, report, (*report.groups, *peer_groups))
 
     def decide(
-        self, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> SchedulingResult:
         """Run one scheduling pass: starts, preemptions and pending reasons."""
-        job_table = book
         now = now_unix_seconds
         queued = job_table.held(Phase.QUEUED)
         if snapshot is None:
@@ -331,11 +330,11 @@ class LocalScheduler:
         ]
 
     def explain(
-        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> JobExplanation:
         """Return a document that explains the job's placement or why it is pending."""
         now = now_unix_seconds
-        machine = None if snapshot is None else self.machine(book, snapshot, now)
+        machine = None if snapshot is None else self.machine(job_table, snapshot, now)
         if machine is not None and job.phase is Phase.QUEUED:
             for request in _reserved_ahead_of(job.id, *self._latest):
                 machine = reserve_free_resources(request, machine, now)

@@ -63,7 +63,7 @@ def test_job_migrates_with_its_checkpoint_and_back(rack: MovingRack) -> None:
     moved = json.loads(output)["migrations"][0]
     assert (moved["to_name"], moved["outcome"], moved["epoch"]) == (TWO, "released", 1)
     assert moved["checkpoint_bytes"] > 0
-    (first, first_count), (second, second_count), (third, _) = rack.judge()
+    (first, first_count), (second, second_count), (third, _) = rack.verified_runs()
     assert (first, second, third) == (1, 2, 3)
     assert second_count > first_count > 0
     assert "gone" in rack.run("job", "where", "counter", on=TWO)
@@ -234,7 +234,7 @@ def test_agent_kill_at_any_step_never_duplicates_or_loses_the_job(
         at = rack.wait_for(job, seconds=60)
         assert at in (ONE, TWO), (kind, when)
 
-    runs = rack.judge()
+    runs = rack.verified_runs()
     assert len(runs) > len(SOURCE_FAULTS)
 
 
@@ -262,7 +262,9 @@ def test_job_of_a_powered_off_node_is_reclaimed_only_by_an_operator(
     wait_until(lambda: rack.job(TWO, job)["state"] == "gone", seconds=40, why="it has heard")
     assert rack.running_at(job) == [ONE]
     wait_until(
-        lambda: len({epoch for epoch, _ in rack.judge()}) >= 2, seconds=30, why="the new run writes"
+        lambda: len({epoch for epoch, _ in rack.verified_runs()}) >= 2,
+        seconds=30,
+        why="the new run writes",
     )
 
 
@@ -286,7 +288,7 @@ def test_unaccepted_migration_is_reclaimed_and_no_longer_offered(
 
     assert rack.running_at(job) == [ONE]
     assert rack.job(TWO, job) == {}
-    rack.judge()
+    rack.verified_runs()
 
 
 @pytest.mark.slow
@@ -339,5 +341,5 @@ def test_drain_skips_a_node_without_the_shared_storage(rack: MovingRack, tmp_pat
 
     rack.wait_for(job, THREE)
     rack.wait_for_runs(2)
-    assert [epoch for epoch, _ in rack.judge()] == [1, 2]  # stopped only once
+    assert [epoch for epoch, _ in rack.verified_runs()] == [1, 2]  # stopped only once
     assert not list(scratch.iterdir())

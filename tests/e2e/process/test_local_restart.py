@@ -38,7 +38,7 @@ def test_hot_job_restarts_once_a_gpu_is_free_and_why_explains_the_wait(tmp_path)
         rack.run("simulated", "heat", hot, "--cooling-ratio", "0.15")
 
         wait_for_why("counter", "it cannot restart on this node")
-        assert len(rack.judge()) == 1
+        assert len(rack.verified_runs()) == 1
         rack.run("job", "cancel", "sleep")
 
         rack.wait_for_runs(2, seconds=90)

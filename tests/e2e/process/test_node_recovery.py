@@ -89,7 +89,7 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     assert [job["name"] for job in again["jobs"]] == ["pinned"]
     assert "is cancelled" in rack.run("job", "cancel", "pinned")
     assert json.loads(rack.run(*RECOVER, "--json"))["jobs"] == []
-    assert len(rack.judge()) == 3
+    assert len(rack.verified_runs()) == 3
 
 
 @pytest.mark.slow
@@ -111,7 +111,7 @@ def test_concurrent_recoveries_and_the_returning_node_start_one_copy(rack):
     rack.start(THREE)
     wait_until(lambda: rack.job(THREE, job).get("state") == "gone", seconds=60, why="it gives up")
     assert rack.running_at(job) == [owner]
-    assert len(rack.judge()) == 2
+    assert len(rack.verified_runs()) == 2
 
     def backups():
         paths = rack.folder.glob(f"*/jobs/backups/{job}.{owner_id}")

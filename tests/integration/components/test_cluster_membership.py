@@ -179,7 +179,7 @@ async def test_a_node_that_was_renewed_is_removed_with_its_older_certificates(
         await first.submit_operator_record(said.payload, said.signature)
 
         assert serial_at_first() is None
-        await until(lambda: second.trouble_code == "withdrawn")
+        await until(lambda: second.error_code == "withdrawn")
 
 
 async def test_expired_issuer_reports_it_and_keeps_running(
@@ -225,7 +225,7 @@ async def test_revoked_agent_reports_it_and_rejoins_only_with_a_new_key(
         record = cluster.say(NodeRevoked(node_id=keys.identity.node_id))
         await first.submit_operator_record(record.payload, record.signature)
 
-        await until(lambda: second.trouble_code == "withdrawn")
+        await until(lambda: second.error_code == "withdrawn")
 
         again, is_in = await second.join(token_of(cluster, first.running().address), "n2")
         assert is_in
@@ -257,7 +257,7 @@ async def test_port_in_use_is_reported_and_bound_once_free(
         _, is_in = await cluster_service.join(token_of(cluster, may_found=True), "n1")
         assert not is_in
         assert "in use" in cluster_service.error
-        assert cluster_service.trouble_code == "cluster-unavailable"
+        assert cluster_service.error_code == "cluster-unavailable"
 
         taken.close()
 
@@ -292,7 +292,7 @@ async def test_broken_identity_is_reported_and_the_agent_continues(tmp_path: Pat
     (tmp_path / "a" / "identity" / "node.crt").write_bytes(b"torn")
 
     async with agent(tmp_path / "a") as cluster_service:
-        await until(lambda: cluster_service.trouble_code == "cluster-unavailable")
+        await until(lambda: cluster_service.error_code == "cluster-unavailable")
         assert "node.crt" in cluster_service.error
         with pytest.raises(NotInCluster):
             cluster_service.running()
@@ -320,7 +320,7 @@ async def test_disk_failure_is_reported_and_the_agent_continues(tmp_path: Path) 
         _, is_in = await first.join(token_of(cluster, may_found=True), "n1")
 
         assert not is_in
-        assert first.trouble_code == "cluster-unavailable"
+        assert first.error_code == "cluster-unavailable"
         assert "roster.log" in first.error
 
 
@@ -382,4 +382,4 @@ async def test_leave_completes_after_the_client_disconnects(tmp_path: Path) -> N
             nursery.cancel_scope.cancel()
 
         await until(lambda: "has left" in second.error)
-        assert second.trouble_code == "no-cluster"
+        assert second.error_code == "no-cluster"

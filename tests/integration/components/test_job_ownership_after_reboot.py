@@ -34,7 +34,7 @@ class Member:
             str(job): Reclaim(job=job, epoch=5, from_node=OWN, to_node=OTHER, evidence="")
             for job in reclaimed
         }
-        knows: Any = SimpleNamespace(decrees=lambda: WorkloadCommands(reclaimed=commands))
+        knows: Any = SimpleNamespace(operator_commands=lambda: WorkloadCommands(reclaimed=commands))
         work: Any = SimpleNamespace(job_table=JobTable())
         self._standing = OwnershipMonitor(
             work=work, peers=knows, unix_clock=lambda: 0.0, notify=lambda *_: None
@@ -49,7 +49,7 @@ class Member:
     def has_others(self) -> bool:
         return True
 
-    def decrees(self) -> WorkloadCommands:
+    def operator_commands(self) -> WorkloadCommands:
         return WorkloadCommands()
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:

@@ -38,7 +38,7 @@ class Nodes:
             if one != self._own
         )
 
-    def decrees(self) -> WorkloadCommands:
+    def operator_commands(self) -> WorkloadCommands:
         return WorkloadCommands()
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:

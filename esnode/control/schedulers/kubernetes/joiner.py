@@ -79,7 +79,7 @@ class Joiner:
                 if str(error) != self._error:
                     log.warning("join_failed", detail=str(error))
                 self._error = str(error)
-                if self._cluster.trouble_code == "no-cluster":
+                if self._cluster.error_code == "no-cluster":
                     self._cluster.error = f"this agent cannot join yet and keeps retrying: {error}"
             await trio.sleep(_RETRY_SECONDS)
 

@@ -71,7 +71,7 @@ MOVE_SECONDS = 30.0
 class EvacuationGuardrails(Protocol):
     """Authorizes evacuations and audits their outcome."""
 
-    async def ask(self, wish: MigrationProposal, job: Job, to: str) -> JobActionPermit:
+    async def ask(self, migration: MigrationProposal, job: Job, to: str) -> JobActionPermit:
         """Request a permit for the proposed migration (`wish`) to the node named `to`."""
         ...
 

@@ -48,7 +48,9 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
     while found.phase == Phase.GONE and destination:
         # Query each node once, since responses may form a cycle.
         node = others.pop(destination, None)
-        if node is None and is_cancellation(ownership.peers.decrees().reclaimed.get(job.id)):
+        if node is None and is_cancellation(
+            ownership.peers.operator_commands().reclaimed.get(job.id)
+        ):
             return Trace(
                 node=destination,
                 name=name or destination,

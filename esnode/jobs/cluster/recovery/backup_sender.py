@@ -465,7 +465,7 @@ class BackupSender:
         A drained peer may soon be off. A peer with an unsupported agent comes last, but is not left
         out, because a job without any backup would be lost with its node.
         """
-        drained = self.peers.decrees().drained
+        drained = self.peers.operator_commands().drained
         supported = [peer for peer in peers if not peer.why_unsupported]
         in_service = [peer for peer in supported if peer.node_id not in drained]
         return [

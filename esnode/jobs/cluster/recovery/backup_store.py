@@ -238,7 +238,7 @@ class BackupStore:
         return True
 
     def _is_reclaimed(self, backup: JobBackup) -> bool:
-        command = self.ownership.peers.decrees().reclaimed.get(backup.job)
+        command = self.ownership.peers.operator_commands().reclaimed.get(backup.job)
         return command is not None and command.epoch > backup.epoch
 
     async def _put(self, new: JobBackup) -> None:

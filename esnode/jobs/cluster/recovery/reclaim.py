@@ -10,8 +10,9 @@ Invariant: a job never runs twice. Two rules keep it:
 - A target takes a reclaimed job only once every peer knows of the reclaim and none has the job.
 
 Reclaims are distributed in the *operator log*, the replicated list of signed commands, which
-`peers.decrees()` returns. A job in phase `HANDED` is being migrated away, one in `GONE` has left,
-and the phases in `OWNED_PHASES` are those of a job that this node owns and that has not ended.
+`peers.operator_commands()` returns. A job in phase `HANDED` is being migrated away, one in `GONE`
+has left, and the phases in `OWNED_PHASES` are those of a job that this node owns and that has not
+ended.
 """
 
 import math
@@ -188,7 +189,7 @@ class OwnershipMonitor:
                 names = [read_job(job) for job in jobs if isinstance(job, str)]
             case _:
                 raise Malformed("malformed job ownership request")
-        reclaimed = self.peers.decrees().reclaimed
+        reclaimed = self.peers.operator_commands().reclaimed
         rows: list[Value] = []
         for name in names:
             job = self.work.job_table.get(JobId(name))
@@ -314,7 +315,7 @@ class OwnershipMonitor:
     def _reclaimed_away(self) -> Iterator[tuple[Job, Reclaim]]:
         local_node = self.peers.own()  # None once this node is removed from the cluster
         local_id = None if local_node is None else local_node.node_id
-        for command in self.peers.decrees().reclaimed.values():
+        for command in self.peers.operator_commands().reclaimed.values():
             job = self.work.job_table.get(JobId(command.job))
             if job is not None and must_give_up(job, command, local_id):
                 yield job, command
@@ -330,7 +331,7 @@ class OwnershipMonitor:
         cannot be taken yet.
         """
         local_node = self.peers.own()
-        operator_commands = self.peers.decrees()
+        operator_commands = self.peers.operator_commands()
         commands = [
             command
             for command in operator_commands.reclaimed.values()
@@ -413,7 +414,7 @@ class OwnershipMonitor:
         if blocking:
             names = ", ".join(map(self.peers.name_of, blocking))
             return f"waiting for {names} to confirm the reclaim"
-        if self.peers.decrees().reclaimed.get(job_id) != command:
+        if self.peers.operator_commands().reclaimed.get(job_id) != command:
             return ""  # a concurrent reclaim arrived during the requests
         self._busy.add(job_id)
         try:

@@ -254,13 +254,13 @@ class RecoveryPlanner:
         ]
 
     def _cancelled(self) -> set[str]:
-        reclaims = self.store.ownership.peers.decrees().reclaimed
+        reclaims = self.store.ownership.peers.operator_commands().reclaimed
         return {job for job, reclaim in reclaims.items() if is_cancellation(reclaim)}
 
     async def _recovered(self, backups: Iterable[JobBackup], up: Iterable[PeerNode]) -> set[str]:
         """Return the jobs that a new node has taken. Their backups stay open until a poll."""
         ownership = self.store.ownership
-        reclaims = ownership.peers.decrees().reclaimed
+        reclaims = ownership.peers.operator_commands().reclaimed
         reclaimed = {
             backup.job: backup
             for backup in backups
@@ -308,7 +308,7 @@ class RecoveryPlanner:
         # For each node, `records_of` returns either the node's job records or the request's error.
         answers = {node: rows for node, rows in found.items() if isinstance(rows, dict)}
         errors |= {node: str(error) for node, error in found.items() if node not in answers}
-        reclaims = ownership.peers.decrees().reclaimed
+        reclaims = ownership.peers.operator_commands().reclaimed
         unsupported = {peer.node_id for peer in asked if peer.why_unsupported}
         plans = [
             plan_recovery(

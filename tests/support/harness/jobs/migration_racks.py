@@ -137,9 +137,11 @@ class MovingRack(PowerRack):
 
     def wait_for_runs(self, count: int, *, seconds: float = 30.0) -> None:
         """Wait until `count` attempts have written output."""
-        wait_until(lambda: len(self.judge()) >= count, seconds=seconds, why=f"{count} runs write")
+        wait_until(
+            lambda: len(self.verified_runs()) >= count, seconds=seconds, why=f"{count} runs write"
+        )
 
-    def judge(self) -> list[tuple[int, int]]:
+    def verified_runs(self) -> list[tuple[int, int]]:
         """Check from the job's output that no two copies ran at once, and that each resumed the
         count.
 

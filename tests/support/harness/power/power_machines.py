@@ -89,5 +89,4 @@ def domain_config_of(agent: FakeAgent) -> DomainConfig:
     return read_domain_configs(agent.log().records)[RACK]
 
 
-charter = domain_config_of
 """An alias of `domain_config_of`, which the unedited tests in `tests/compat` call."""

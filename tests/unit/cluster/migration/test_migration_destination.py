@@ -50,10 +50,10 @@ class Node:
     def decreed_epoch(self, job: str) -> int:
         return self.decreed
 
-    def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
+    def why_no_place(self, job: str, source: NodeId, work: bytes) -> str:
         return ""
 
-    def why_never(self, giver: NodeId, work: bytes) -> str:
+    def why_never(self, source: NodeId, work: bytes) -> str:
         return ""
 
     def drop_place(self, job: str) -> None:

@@ -181,7 +181,7 @@ def test_matching_moves_the_surplus_in_few_transfers(
     assert len(transfers) <= max(0, len(spare) + len(missing) - 1)
     assert all(one.shares > 0 for one in transfers)
     for donor, amount in spare.items():
-        assert sum(one.shares for one in transfers if one.giver == donor) <= amount
+        assert sum(one.shares for one in transfers if one.donor == donor) <= amount
     for recipient, amount in missing.items():
         assert sum(one.shares for one in transfers if one.to == recipient) <= amount
 

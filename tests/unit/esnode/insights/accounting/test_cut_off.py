@@ -24,7 +24,7 @@ from esnode.federation.service import UNAVAILABLE
 async def test_report_names_the_other_nodes_as_missing(tmp_path, is_member, code, reason):
     if is_member:
         node_folder(tmp_path).mkdir()
-    cluster = SimpleNamespace(host=None, trouble_code=code, error="the port is in use")
+    cluster = SimpleNamespace(host=None, error_code=code, error="the port is in use")
 
     response = await ReportApi(None, ClusterPeers(cluster, tmp_path)).get(Request({"headers": []}))
 

@@ -51,7 +51,7 @@ class Destination:
         peers = SimpleNamespace(
             own=lambda: PeerNode(node_id=HOLDER, name="n2", rack="r1"),
             others=lambda: [self.source],
-            decrees=WorkloadCommands,
+            operator_commands=WorkloadCommands,
             name_of=lambda node: "n1",
             is_signed=lambda token: token.signature == SIGNATURE,
         )

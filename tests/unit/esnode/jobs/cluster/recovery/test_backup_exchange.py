@@ -85,7 +85,7 @@ class Node:
     def has_others(self):
         return True
 
-    def decrees(self):
+    def operator_commands(self):
         return WorkloadCommands(reclaimed=self.reclaimed, drained=self.drained)
 
     def name_of(self, node_id):
