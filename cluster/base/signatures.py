@@ -23,7 +23,7 @@ RandomBytes = Callable[[int], bytes]
 """Returns n random bytes; seeded in simulations."""
 
 
-_CACHE_MAX = 4096
+CACHE_MAX = 4096
 
 
 class Purpose(Enum):
@@ -78,7 +78,7 @@ class CachingVerifier:
         key = hashlib.sha256(lengths + public_key + signature + message).digest()
         cached = self._results.get(key)
         if cached is None:
-            if len(self._results) >= _CACHE_MAX:
+            if len(self._results) >= CACHE_MAX:
                 self._results.clear()
             cached = self._verifier.verify(
                 public_key=public_key, signature=signature, message=message

@@ -95,7 +95,7 @@ def open_files_max() -> int | None:
     return None if soft == resource.RLIM_INFINITY else soft
 
 
-def _resource_limits(name: str) -> tuple[int, int]:
+def resource_limits(name: str) -> tuple[int, int]:
     """Return the soft and the hard limit of a resource such as `NOFILE`. Linux's infinity is -1."""
     if sys.platform == "win32":
         raise OSError(errno.ENOSYS, needs_linux("a resource limit"))

@@ -35,7 +35,7 @@ HEAD_BYTES = _HEAD.size
 PAYLOAD_BYTES_MAX = DATAGRAM_BYTES_MAX - HEAD_BYTES - SIGNATURE_BYTES
 _WINDOW = 64
 """A datagram that is at least this far behind its sender's latest is rejected."""
-_SOURCES_MAX = 1024
+SOURCES_MAX = 1024
 _FAMILIAR_PER_SENDER_MAX = 4
 """Allows address changes without letting one member crowd out the sources of others."""
 
@@ -319,7 +319,7 @@ class DatagramAuthenticator:
             source_bucket = self._unfamiliar.get(source)
             shared_bucket = self._all_unfamiliar
         if source_bucket is None:
-            if len(self._unfamiliar) >= _SOURCES_MAX:
+            if len(self._unfamiliar) >= SOURCES_MAX:
                 self._unfamiliar.pop(next(iter(self._unfamiliar)))
             source_bucket = self._unfamiliar[source] = self._new_bucket(now)
         source_bucket.tokens -= 1

@@ -225,15 +225,15 @@ def check_time(
 ) -> ValidationFailure | None:
     """Return a rejection if the invite is not valid at this time."""
     until = rights.terms.admit_until_unix_seconds
-    reading = f"{clock} clock reads {_utc(unix_seconds)}"
+    reading = f"{clock} clock reads {utc(unix_seconds)}"
     if unix_seconds < (begin := rights.window.begin_unix_seconds):
         line = (
-            f"{name}: its invite is not valid yet: it starts at {_utc(begin)} and {reading}; "
+            f"{name}: its invite is not valid yet: it starts at {utc(begin)} and {reading}; "
             "check clock synchronization"
         )
         return ValidationFailure(rule=ValidationRule.LIFETIME, line=line)
     if until is None or unix_seconds > until:
-        ended = "" if until is None else f": it ended at {_utc(until)} and {reading}"
+        ended = "" if until is None else f": it ended at {utc(until)} and {reading}"
         line = (
             f"{name}: its invite has expired{ended}; correct the clock, or run `esnode cluster "
             "invite` for a new one"
@@ -242,7 +242,7 @@ def check_time(
     return None
 
 
-def _utc(unix_seconds: int) -> str:
+def utc(unix_seconds: int) -> str:
     """Format as ISO 8601. Protocol code may not import the modules that read the clock."""
     days, seconds = divmod(unix_seconds, 86_400)
     year, month, day = _civil_date(days)

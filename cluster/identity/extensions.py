@@ -33,7 +33,7 @@ USES_OID = f"{ARC}.5"
 APPROVAL_OID = f"{ARC}.6"
 FOUNDING_OID = f"{ARC}.7"
 _OPERATOR_ROLE_OID = f"{ARC}.8"
-_RACKS_BYTES_MAX = 7200
+RACKS_BYTES_MAX = 7200
 """Keeps an operator's certificate within the size that every release reads."""
 _RACKS_OID = f"{ARC}.9"
 OPERATOR_USAGE_OID = f"{ARC}.100"
@@ -119,7 +119,7 @@ def write_terms(terms: CertificateTerms) -> tuple[PrivateExtension, ...]:
         extensions.append((_OPERATOR_ROLE_OID, der.encode_text(terms.permissions.role.value)))
         if terms.permissions.racks:
             racks = ",".join(terms.permissions.racks)
-            extensions.append((_RACKS_OID, der.encode_text(racks, _RACKS_BYTES_MAX)))
+            extensions.append((_RACKS_OID, der.encode_text(racks, RACKS_BYTES_MAX)))
     return tuple(PrivateExtension(oid=oid, value=value) for oid, value in extensions)
 
 

@@ -181,7 +181,7 @@ def read_log(
     return evaluation.result()
 
 
-def _extend_log(
+def extend_log(
     log: OperatorLog, new: Sequence[SignedRecord], authority: TrustedAuthority, verifier: Verifier
 ) -> OperatorLog | None:
     """Append valid commands in order, as `read_log` would; None if all must be evaluated again."""

@@ -7,7 +7,7 @@ meanwhile shift the response: a repeated part is ignored, and gossip repairs an 
 from collections.abc import Sequence
 
 from cluster.base.codec import encode_document
-from cluster.membership.records import _decode_of_kind
+from cluster.membership.records import decode_of_kind
 
 PAGE_BYTES = 4 * 1024 * 1024
 PAGES_MAX = 256
@@ -28,7 +28,7 @@ def next_offset(page: Sequence[bytes]) -> int | None:
     """Return the offset of the next page; None after the last."""
     if not page:
         return None
-    match _decode_of_kind(page[-1], "next"):
+    match decode_of_kind(page[-1], "next"):
         case (1, _, int() as offset, *_) if offset > 0:
             return offset
         case _:

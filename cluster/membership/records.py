@@ -108,7 +108,7 @@ def unwrap_statements(parts: Iterable[bytes]) -> tuple[bytes, ...]:
     """Extract the unverified gossip statements from a sync message."""
     statements: list[bytes] = []
     for part in parts:
-        match _decode_of_kind(part, _STATEMENT):
+        match decode_of_kind(part, _STATEMENT):
             case (1, str(), bytes() as statement, *_):
                 statements.append(statement)
             case _:
@@ -193,7 +193,7 @@ def read_wanted(parts: Iterable[bytes]) -> tuple[bytes, ...]:
     """Return the fingerprints that a response asks for."""
     marks: list[bytes] = []
     for part in parts:
-        match _decode_of_kind(part, _WANTED):
+        match decode_of_kind(part, _WANTED):
             case (1, str(), bytes() as requested, *_) if len(requested) % FINGERPRINT_BYTES == 0:
                 marks.extend(_split(requested, FINGERPRINT_BYTES))
             case _:
@@ -206,7 +206,7 @@ def _is_of_kind(part: bytes, kind: str) -> bool:
     return part.startswith(_PREFIXES[kind], 1)
 
 
-def _decode_of_kind(part: bytes, kind: str) -> Document:
+def decode_of_kind(part: bytes, kind: str) -> Document:
     """Decode a part of this kind; empty if it is malformed or of another kind."""
     if not _is_of_kind(part, kind):
         return ()

@@ -35,7 +35,7 @@ from cluster.identity.limit_log import LimitLog, read_limit_log
 from cluster.identity.operator_log import (
     CertificateReader,
     OperatorLog,
-    _extend_log,
+    extend_log,
     read_log,
 )
 from cluster.identity.operator_records import SignedRecord
@@ -430,7 +430,7 @@ class Roster:
         return read_limit_log(records, self._authority, self.log.operators, self._verifier)
 
     def _extend(self, records: Sequence[SignedRecord]) -> OperatorLog | None:
-        return _extend_log(self.log, records, self._authority, self._verifier)
+        return extend_log(self.log, records, self._authority, self._verifier)
 
     def _read_with(self, *records: SignedRecord) -> OperatorLog:
         # Replace any stored copy, so that the new signature is the one verified.

@@ -236,7 +236,7 @@ def why_not_worth(
     `others_gain` is the speed that other jobs gain from the watts that this job frees, less what
     the jobs in the destination's rack lose to it.
     """
-    if reason := _why_too_soon(job, short_seconds):
+    if reason := why_too_soon(job, short_seconds):
         return reason
     if not speed_here or speed_there is None:
         return "the expected speedup is not known"
@@ -254,7 +254,8 @@ def why_not_worth(
     return ""
 
 
-def _why_too_soon(job: MigrationCandidate, short_seconds: float) -> str:
+def why_too_soon(job: MigrationCandidate, short_seconds: float) -> str:
+    """Return why a shortage has not lasted long enough to justify a migration; empty if it has."""
     required_seconds = SHORT_TIMES * job.move_seconds
     if short_seconds >= required_seconds:
         return ""

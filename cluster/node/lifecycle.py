@@ -40,11 +40,12 @@ def mark_left(folder: Path, *, by: str = "") -> None:
     replace_file(folder / LEFT, lines.encode(errors="replace"))
 
 
-def _allow_renaming(folder: Path) -> None:
+def allow_renaming(folder: Path) -> None:
+    """Record that another node shares this node's name, so that it may join under a new one."""
     replace_file(folder / _NAME_SHARED, b"")
 
 
-def _left_by(folder: Path) -> str | None:
+def left_by(folder: Path) -> str | None:
     """Return the user who made the node leave, if the marker names one."""
     try:
         text = (folder / LEFT).read_text(encoding="utf-8", errors="replace")

@@ -40,10 +40,10 @@ def allowance_ratio(
 ) -> float:
     """Return allowance divided by highest cap, given the shares of the nodes that regulate."""
     shared_watts = config.version.watts
-    return _ratio_at_level(config, regulating, mean_limit_watts, shared_watts, shared_watts, {})
+    return ratio_at_level(config, regulating, mean_limit_watts, shared_watts, shared_watts, {})
 
 
-def _ratio_at_level(
+def ratio_at_level(
     config: DomainConfig,
     regulating: Mapping[NodeId, int],
     mean_limit_watts: int | None,
@@ -97,7 +97,7 @@ def scaled_demand(
     )
 
 
-def _bounds_of(config: DomainConfig, fallback: Fallback | None) -> tuple[int, int]:
+def bounds_of(config: DomainConfig, fallback: Fallback | None) -> tuple[int, int]:
     """Return the bounds on a domain's mean draw and on its momentary draw."""
     if fallback is None:
         return config.budget_watts, config.limit_watts
@@ -123,15 +123,15 @@ class OverloadWindow:
 
         A `fallback` that is in force lowers both.
         """
-        mean_watts, peak_watts = _bounds_of(config, fallback)
+        mean_watts, peak_watts = bounds_of(config, fallback)
         if (config.version.sequence, mean_watts, peak_watts) != self._bounds:
             self._bounds = (config.version.sequence, mean_watts, peak_watts)
             self._readings.clear()
         if mean_watts == peak_watts:
             return watts, mean_watts
-        return self._compare(watts, mean_watts, peak_watts, now)
+        return self.compare_with(watts, mean_watts, peak_watts, now)
 
-    def _compare(
+    def compare_with(
         self, value: float, continuous: _Limit, peak: _Limit, now: float
     ) -> tuple[float, _Limit]:
         """Apply the rule of `compare` to any quantity, such as a breaker's amperes."""

@@ -32,7 +32,7 @@ from typing import NamedTuple
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.power.conservation import ConservationMonitor
-from cluster.power.continuous_budget import OverloadWindow, _bounds_of, _ratio_at_level
+from cluster.power.continuous_budget import OverloadWindow, bounds_of, ratio_at_level
 from cluster.power.derating import Derating
 from cluster.power.domain_ids import domain_kind, is_rack_domain
 from cluster.power.effects import (
@@ -130,7 +130,7 @@ class PowerDomain:
     - `exchange` carries those reports between racks.
     - `limits` lowers the value of the shares under a temporary limit.
     - `emergency` throttles the node after a measured overload.
-    - `_minute` decides how far the node may exceed its allowance.
+    - `minute` decides how far the node may exceed its allowance.
 
     The results are `ceiling_watts`, the highest cap, and in a regulated domain `allowance_watts`,
     the highest mean draw. `RackPower` calls the periodic steps, and owns the queue of effects.
@@ -160,7 +160,7 @@ class PowerDomain:
         self._reported_limit_watts: int | None = None
         self.config: DomainConfig | None = None
         self._portions = NO_PORTIONS
-        self._portion = WHOLE
+        self.portion = WHOLE
         """This node's own portion."""
         self._derating = Derating()
         self._recoverable_watts: int | None = None
@@ -179,11 +179,11 @@ class PowerDomain:
         self._minimum_watts: int | None = None
         """This node's minimum, while not all minima fit. Whatever it holds beyond that is already
         being drawn by a parked node."""
-        self._minute = MinuteAccount()
+        self.minute = MinuteAccount()
         self._members: Mapping[NodeId, Member] = {}
         """The parts of the live members that regulate under this node's budget."""
         self._recent_caps = RecentCaps()
-        self._isolated_cap_watts: int | None = None
+        self.isolated_cap_watts: int | None = None
         """While this node hears no member: the cap at the inlet at which they count it."""
         self._started_seconds = now
         self._summed_window = OverloadWindow()
@@ -287,7 +287,7 @@ class PowerDomain:
         self.config = config
         self._recoverable_watts = _recoverable_watts(config)
         self._portions = config.portions
-        self._portion = config.portions.of(self.ledger.state.node_id)
+        self.portion = config.portions.of(self.ledger.state.node_id)
         self.queue_ledger_effects(self.ledger.apply_config(config, now, is_kept=is_kept))
         for line in config.alarms:
             if line not in self._alarmed:
@@ -379,7 +379,7 @@ class PowerDomain:
             # The last member has left shadow mode. Any overload so far was that of uncapped nodes,
             # and must not slow the capped ones for minutes. A lasting one is cut again.
             self._expect_first_caps(now)
-            self._queue_emergency_effects(self.emergency._release("every member has a cap now"))
+            self._queue_emergency_effects(self.emergency.release("every member has a cap now"))
         return is_new
 
     def report_rack(
@@ -398,7 +398,7 @@ class PowerDomain:
         """Handle another rack's report."""
         for node in self.exchange.nodes_of(sender, report):
             load = node.load
-            self._record_draw(node.node_id, load.pooled_draw_watts, now - load.age_seconds)
+            self.record_draw(node.node_id, load.pooled_draw_watts, now - load.age_seconds)
             if (row := self.exchange.record(node, now)) is None:
                 continue
             self._conservation.record_report(row, now - node.row_age_seconds)
@@ -477,7 +477,7 @@ class PowerDomain:
         if draw and self._is_planned_excess(self.config, draw.watts, now - age_seconds):
             draw = MeteredDraw(watts=None, is_lost=True)  # neither deepen nor release a cut
         fallback = self._settled_fallback(self.config, now - age_seconds)
-        mean_watts, limit_watts = _bounds_of(self.config, fallback)
+        mean_watts, limit_watts = bounds_of(self.config, fallback)
         if draw and draw.watts is not None:
             window = self._metered_window
             watts, limit_watts = window.compare(self.config, draw.watts, now, fallback=fallback)
@@ -512,18 +512,18 @@ class PowerDomain:
         if self._recoverable_watts is not None:
             # This agent may die before a feed is lost, and nobody can then lower its cap.
             allowed = min(allowed, self._recoverable_watts)
-        return self._derating.usable_watts(self._portion.at_node(max(0, allowed)))
+        return self._derating.usable_watts(self.portion.at_node(max(0, allowed)))
 
-    def _set_bound(self, bound_watts: int | None, now: float) -> bool:
+    def set_bound(self, bound_watts: int | None, now: float) -> bool:
         """Tell the ledger the most that the hardware may allow; return whether it reacted."""
         if bound_watts is not None:
-            bound_watts = self._portion.on_circuit(bound_watts)
+            bound_watts = self.portion.on_circuit(bound_watts)
         return self.queue_ledger_effects(self.ledger.set_bound(bound_watts, now))
 
-    def _carried_demand(self, demand: PowerDemand) -> PowerDemand:
+    def carried_demand(self, demand: PowerDemand) -> PowerDemand:
         """Return the part of the node's demand that this domain would carry."""
         demand = self._derating.counted_demand(demand)
-        portion = self._portion
+        portion = self.portion
         if portion != WHOLE:
             demand = replace(
                 demand,
@@ -557,53 +557,51 @@ class PowerDomain:
         above_floor = max(0, self.ledger.allowance_watts - self._throttled_watts(demand))
         if self._minimum_watts is not None:
             above_floor = min(above_floor, self._minimum_watts)
-        cap_watts = floor_watts + self._portion.at_node(above_floor)
-        cover_watts = self._portion.at_node(self.cover_watts)
+        cap_watts = floor_watts + self.portion.at_node(above_floor)
+        cover_watts = self.portion.at_node(self.cover_watts)
         counted_watts = int(self.allowance_ratio * cap_watts) - cover_watts
         return max(1, int(counted_watts / self._derating.ratio))
 
     @property
-    def _may_pool(self) -> bool:
+    def may_pool(self) -> bool:
         """False while peers would overestimate this node's allowance, or all may total too much."""
         is_cut = self.cover_watts or self.emergency.deadline() is not None
         is_lowered = self._minimum_watts is not None or self._derating.ratio != 1
         return not (is_cut or is_lowered or self.ledger.is_checking_rollback)
 
-    def _record_members(self, maxima: Maxima, caps: Mapping[NodeId, ReportedCap]) -> None:
+    def record_members(self, maxima: Maxima, caps: Mapping[NodeId, ReportedCap]) -> None:
         """Record the hardware's maximum and the cap that each member last reported."""
-        self.rebalancer._record_maxima(maxima)
+        self.rebalancer.record_maxima(maxima)
         if self.is_regulated:
             self._recent_caps.record(caps)
         else:
             self._recent_caps = RecentCaps()
 
-    def _derate(self, ratio: float, floor_watts: int) -> None:
+    def derate(self, ratio: float, floor_watts: int) -> None:
         """Count this node's draw at this ratio, from the next demand on."""
         self._derating = Derating(ratio, floor_watts)
 
-    def _restore_cut(self, cut_ppm: int, now: float) -> None:
+    def restore_cut(self, cut_ppm: int, now: float) -> None:
         """Continue the last run's emergency cut."""
-        self._queue_emergency_effects(self.emergency._restore(cut_ppm, now))
+        self._queue_emergency_effects(self.emergency.restore(cut_ppm, now))
 
-    def _record_draw(self, node_id: NodeId, watts: float | None, at_seconds: float) -> None:
+    def record_draw(self, node_id: NodeId, watts: float | None, at_seconds: float) -> None:
         """Record a member's pooled draw at its inlet."""
         if watts is not None:
             watts *= self._portions.of(node_id).ratio
-        self._minute.record(node_id, watts, at_seconds)
+        self.minute.record(node_id, watts, at_seconds)
 
-    def _account_for_draw(
-        self, own_watts: float | None, now: float, *, is_recovering: bool
-    ) -> None:
+    def account_for_draw(self, own_watts: float | None, now: float, *, is_recovering: bool) -> None:
         """Update the minute's account of a regulated domain, once a second."""
         assert self.config is not None
         own_id = self.ledger.state.node_id
-        self._record_draw(own_id, own_watts, now)
+        self.record_draw(own_id, own_watts, now)
         fallback = self.config.fallback
         # If a lost feed would overload the other, a longer excess would make that more likely.
         can_overload = fallback and self.config.limit_watts > BREAKER_RATIO * fallback.watts
         # A draw that the node's own feedback holds low does not show that its demand has fallen.
-        is_held = is_recovering and not self._minute.is_free
-        self._minute.update(
+        is_held = is_recovering and not self.minute.is_free
+        self.minute.update(
             own_id,
             self._members,
             now,
@@ -614,7 +612,7 @@ class PowerDomain:
 
     def throttle_watts(self, demand: PowerDemand) -> int:
         """Return the emergency reduction of the cap."""
-        return self._portion.at_node(self._throttled_watts(demand))
+        return self.portion.at_node(self._throttled_watts(demand))
 
     def _throttled_watts(self, demand: PowerDemand) -> int:
         """Return the same reduction in the domain's watts."""
@@ -719,14 +717,14 @@ class PowerDomain:
     @property
     def equal_watts(self) -> int:
         """The value of an equal share."""
-        return self._portion.at_node(self._shared_watts // max(1, len(self.ledger.state.members)))
+        return self.portion.at_node(self._shared_watts // max(1, len(self.ledger.state.members)))
 
     @property
-    def _leaving_watts(self) -> int:
+    def leaving_watts(self) -> int:
         """The most that a node keeps when it stops: its static cap, which no peak raises."""
         if self.config is None or self.config.peak_watts is None:
             return self.equal_watts
-        return min(self.equal_watts, self._portion.at_node(static_watts(self.config)))
+        return min(self.equal_watts, self.portion.at_node(static_watts(self.config)))
 
     def _handover_transfers(self, row: AccountReport, now: float) -> tuple[ProposedTransfer, ...]:
         """Return the transfers with which a leaving node gives away its surplus."""
@@ -752,10 +750,10 @@ class PowerDomain:
         """
         if self.level_watts is None or demand.is_fixed:
             return None
-        demand = self._carried_demand(demand)
+        demand = self.carried_demand(demand)
         watts = max(self._target_watts, round(self.level_watts * demand.weight))
         watts = max(demand.minimum_watts, watts) + deadband_watts(demand)
-        return self._derating.usable_watts(self._portion.at_node(watts))
+        return self._derating.usable_watts(self.portion.at_node(watts))
 
     def find_short(self, now: float) -> None:
         """Update whether any member has unmet demand."""
@@ -821,11 +819,9 @@ class PowerDomain:
         ledger = self.ledger
         if self.covered_changes == ledger.acknowledged or bound_watts is None:
             return
-        bound_watts = (
-            0 if ledger._is_within_pending_floor else self._portion.on_circuit(bound_watts)
-        )
+        bound_watts = 0 if ledger.is_within_pending_floor else self.portion.on_circuit(bound_watts)
         # A change is never committed without the nodes whose floors it raises.
-        awaited = self.config._floor_raises() if self.config else ()
+        awaited = self.config.floor_raises() if self.config else ()
         cover_watts = self._coverage(math.inf, now, awaited)
         if cover_watts <= self.cover_watts and bound_watts <= ledger.allowance_watts - cover_watts:
             self.covered_changes = ledger.acknowledged
@@ -839,7 +835,7 @@ class PowerDomain:
         if config is None or (config.peak_watts is None and mean_watts is None) or own_row is None:
             self.allowance_ratio = 1.0
             self._minimum_watts = None
-            self._isolated_cap_watts = None
+            self.isolated_cap_watts = None
             self._members = {}
             return
 
@@ -871,10 +867,10 @@ class PowerDomain:
             observers = self.rebalancer.observers
             regulating |= {node: observers[node] for node in config.holders if node in observers}
         maxima = self._follow_silent_members(now)
-        ratio = _ratio_at_level(config, regulating, mean_watts, total_watts, level_watts, maxima)
+        ratio = ratio_at_level(config, regulating, mean_watts, total_watts, level_watts, maxima)
         self.budget_ratio = ratio
         if mean_watts is not None:
-            self.budget_ratio = _ratio_at_level(
+            self.budget_ratio = ratio_at_level(
                 config, regulating, None, total_watts, level_watts, maxima
             )
         is_small_increase = 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN
@@ -892,7 +888,7 @@ class PowerDomain:
         return Member(self.allowance_ratio * cap_watts, floor_watts, cap_watts)
 
     def _follow_silent_members(self, now: float) -> Maxima:
-        """Update `_isolated_cap_watts`, and return the most that each member can draw."""
+        """Update `isolated_cap_watts`, and return the most that each member can draw."""
         rebalancer = self.rebalancer
         own_id = self.ledger.state.node_id
         peers = [node_id for node_id in self.ledger.state.members if node_id != own_id]
@@ -900,22 +896,20 @@ class PowerDomain:
         ages = [age for peer in silent if (age := rebalancer.age_seconds(peer, now))]
         # A node that has heard nobody since its start is held by the rollback check instead.
         if len(silent) < len(peers) or not ages:
-            self._isolated_cap_watts = None
-        elif self._isolated_cap_watts is None:
-            self._isolated_cap_watts = int(
-                self._recent_caps.known_to_peers(own_id, now - min(ages))
-            )
+            self.isolated_cap_watts = None
+        elif self.isolated_cap_watts is None:
+            self.isolated_cap_watts = int(self._recent_caps.known_to_peers(own_id, now - min(ages)))
 
         if len(silent) != 1:
             self._recent_caps.distrust(silent)  # they may hear each other, and raise their caps
-            return rebalancer._maxima
+            return rebalancer.maxima
         (node_id,) = silent
         row = rebalancer.row(node_id)
         cap_watts = self._recent_caps.of_peer(node_id)
         if row is None or row.is_refusing or cap_watts is None:
-            return rebalancer._maxima
-        maximum_watts = rebalancer._maxima.get(node_id, math.inf)
-        return {**rebalancer._maxima, node_id: min(cap_watts, maximum_watts)}
+            return rebalancer.maxima
+        maximum_watts = rebalancer.maxima.get(node_id, math.inf)
+        return {**rebalancer.maxima, node_id: min(cap_watts, maximum_watts)}
 
     def _changing_epoch(self, own_row: AccountReport, now: float) -> dict[NodeId, int]:
         """Return the shares of the members that regulate, although a retirement hides that.
@@ -936,7 +930,7 @@ class PowerDomain:
             if self.rebalancer.is_alive(node_id, now)
             or (is_new_epoch and self._is_successor(node_id))
         ]
-        return self.rebalancer._changing_epoch(members, now)
+        return self.rebalancer.changing_epoch(members, now)
 
     def _is_successor(self, node_id: NodeId) -> bool:
         """Whether the latest retirement gave this node the slot of another."""

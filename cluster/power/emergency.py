@@ -162,7 +162,7 @@ class EmergencyThrottle:
         self._is_restored = False
         """The cut is from before a restart, and no report has confirmed it since."""
 
-    def _restore(self, cut_parts: int, now: float) -> list[Effect]:
+    def restore(self, cut_parts: int, now: float) -> list[Effect]:
         """Continue a cut from before a restart, with a new hold."""
         self._cut_parts = cut_parts
         self._is_restored = True
@@ -316,7 +316,7 @@ class EmergencyThrottle:
             self._release_at = now + self._uniform(RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX)
         return [self._changed("no further overload was measured")]
 
-    def _release(self, reason: str) -> list[Effect]:
+    def release(self, reason: str) -> list[Effect]:
         """End the cut at once, because its cause is known to be gone."""
         if not self._cut_parts:
             return []

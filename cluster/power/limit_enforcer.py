@@ -42,12 +42,12 @@ from cluster.power.feeds import FALLBACK_ID
 from cluster.power.highest_draw import highest_draw_watts
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.state import LedgerState
-from cluster.power.limit_schedule import RackLimit, _cap_levels, is_held_as_mean, levels
+from cluster.power.limit_schedule import RackLimit, cap_levels, is_held_as_mean, levels
 from cluster.power.rebalancing import GRACE_SECONDS, Rebalancer, holdings
 from cluster.power.rows import AccountReport
 from cluster.power.units import SHARES_TOTAL, watts_of
 
-_EARLY_SECONDS = 5.0
+EARLY_SECONDS = 5.0
 """Caps have settled this long before a start, which allows for meter lag and small clock errors."""
 _REPORT_SECONDS = 4.0
 """Time for a report to reach the peers despite losses, and for their next tick."""
@@ -176,7 +176,7 @@ class LimitEnforcer:
         that the node must also cover for its peers.
         """
         unix_seconds = now + self._unix_offset
-        required_lead_seconds = self._settle_seconds + _EARLY_SECONDS
+        required_lead_seconds = self._settle_seconds + EARLY_SECONDS
         upcoming_lead_seconds = required_lead_seconds + self._settle_seconds + _REPORT_SECONDS
         limits = self._limits
         budget_watts = config.budget_watts
@@ -188,7 +188,7 @@ class LimitEnforcer:
             limits, budget_watts, unix_seconds, unix_seconds + upcoming_lead_seconds
         ):
             self.mean_watts = min(upcoming.values(), default=None)
-            peaks = _cap_levels(limits, budget_watts, unix_seconds, unix_seconds)
+            peaks = cap_levels(limits, budget_watts, unix_seconds, unix_seconds)
             return peaks, peaks
         self.mean_watts = None
         required = levels(
@@ -238,7 +238,7 @@ class LimitEnforcer:
             drawn_watts = highest_draw_watts(
                 watts_of(unreported_shares, worst_level) + 1,
                 set(state.members).difference(rows),
-                self._rebalancer._maxima,
+                self._rebalancer.maxima,
                 config.slots,
                 config.portions,
             )

@@ -133,7 +133,7 @@ def is_held_as_mean(
     return not levels(strict, budget_watts, since, until)
 
 
-def _cap_levels(
+def cap_levels(
     limits: Sequence[RackLimit], budget_watts: int, since: float, until: float
 ) -> dict[str, int]:
     """Return what each limit allows the caps to total in a time span, by ID."""

@@ -21,12 +21,12 @@ from math import inf
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
-from cluster.power.regulator import _DEBT_SECONDS, SLACK_RATIO_MAX
+from cluster.power.regulator import DEBT_SECONDS, SLACK_RATIO_MAX
 
-_MINUTE_SECONDS = 60.0
-_REPAYMENT_RATIO = 0.04
+MINUTE_SECONDS = 60.0
+REPAYMENT_RATIO = 0.04
 """Freedom ends before a minute would need a deeper cut than this part of the allowances."""
-_ROOM_RATIO = 0.06
+ROOM_RATIO = 0.06
 """Freedom returns only if the last minute left this much unused. Feedback leaves less in a busy
 rack, which would otherwise alternate between excess and cut."""
 _REPAY_SECONDS_MIN = 10.0
@@ -137,7 +137,7 @@ class MinuteAccount:
         }
         minutes = list(self._minutes(now))
         mean_age = sum(now - draw.at_seconds for draw in latest.values()) / len(latest)
-        repayable_watts = _repayable_watts(pool.values())
+        repayable_watts = pool_repayable_watts(pool.values())
         self.is_free = (
             may_be_free
             and own_id in pool
@@ -164,27 +164,27 @@ class MinuteAccount:
             # Caps stay while an agent is paused, so an excess may have lasted. Nothing was saved.
             excess_watts = max(0.0, excess_watts) if self.extra_ratio > 0 else 0.0
             self.is_free = False
-        if elapsed <= _MINUTE_SECONDS:
+        if elapsed <= MINUTE_SECONDS:
             self._steps.append(_Step(self._updated_seconds, excess_watts * elapsed))
         self._updated_seconds = now
-        while self._steps and now - self._steps[0].start_seconds > _MINUTE_SECONDS:
+        while self._steps and now - self._steps[0].start_seconds > MINUTE_SECONDS:
             self._steps.popleft()
 
     def _minutes(self, now: float) -> Iterator[_Minute]:
         """Yield the minutes that have begun, the oldest last."""
         joules = 0.0
-        yield _Minute(now, _MINUTE_SECONDS, joules)
+        yield _Minute(now, MINUTE_SECONDS, joules)
         for start_seconds, excess_joules in reversed(self._steps):
             joules += excess_joules
-            yield _Minute(start_seconds, start_seconds + _MINUTE_SECONDS - now, joules)
+            yield _Minute(start_seconds, start_seconds + MINUTE_SECONDS - now, joules)
 
     def _has_room(self, last: _Minute, excess_watts: float, allowed_watts: float) -> bool:
         """Whether the last minute and the present draw are both well within the allowances."""
-        known_seconds = _MINUTE_SECONDS - last.left_seconds
+        known_seconds = MINUTE_SECONDS - last.left_seconds
         # A restarted node must first see as much saved as the pool can have owed at its start.
-        needed_seconds = max(_ROOM_RATIO * known_seconds, _REPAYMENT_RATIO * _MINUTE_SECONDS)
+        needed_seconds = max(ROOM_RATIO * known_seconds, REPAYMENT_RATIO * MINUTE_SECONDS)
         # Demand must have fallen, and not only the draw because of the cut.
-        needed_ratio = _REPAYMENT_RATIO + 3 * self._cut_ratio
+        needed_ratio = REPAYMENT_RATIO + 3 * self._cut_ratio
         return (
             last.excess_joules < -needed_seconds * allowed_watts
             and excess_watts < -needed_ratio * allowed_watts
@@ -193,7 +193,7 @@ class MinuteAccount:
     def _needed_cut_ratio(self, minutes: list[_Minute], allowed_watts: float) -> float:
         """Return the repayment. The nodes' own debts keep the minutes without any extra draw."""
         cuts = (
-            (minute.excess_joules / allowed_watts - _DEBT_SECONDS)
+            (minute.excess_joules / allowed_watts - DEBT_SECONDS)
             / max(minute.left_seconds, _REPAY_SECONDS_MIN)
             for minute in minutes
             if minute.start_seconds <= self._extra_seconds
@@ -217,14 +217,14 @@ class MinuteAccount:
         return min(SLACK_RATIO_MAX, unused_watts / max(1.0, users_watts))
 
 
-def _repayable_watts(pool: Collection[Member]) -> float:
+def pool_repayable_watts(pool: Collection[Member]) -> float:
     """Return how far the pool can stay below its allowances, even if an agent dies at its cap."""
     allowed_watts = sum(member.allowance_watts for member in pool)
     lowest_watts = sum(member.floor_watts for member in pool) + max(
         min(member.cap_watts, (1 + SLACK_RATIO_MAX) * member.allowance_watts) - member.floor_watts
         for member in pool
     )
-    return max(0.0, min(_REPAYMENT_RATIO * allowed_watts, allowed_watts - lowest_watts))
+    return max(0.0, min(REPAYMENT_RATIO * allowed_watts, allowed_watts - lowest_watts))
 
 
 def _can_keep(

@@ -17,7 +17,7 @@ Terms:
   emergency throttle, and less the *coverage* for peers that have not confirmed a budget cut.
 - A domain with a peak or a limit on the mean is *regulated*, except under a temporary limit on the
   caps: feedback also holds the node's mean draw, floor included, within its *allowance*
-  (`_regulation`).
+  (`regulation`).
 - A node is *parked* at its floor, with its gate closed, while a domain that must contain it does
   not.
 - After a restart, a ledger *checks for a rollback*: it asks its peers whether it is an old copy.
@@ -132,7 +132,7 @@ class RackPower:
         """The domains that apply to every machine in the rack, member or not."""
         self._circuits: Collection[PowerDomainId] = ()
         """The phases, banks and busway lines that this node is plugged into, member or not."""
-        self._has_static_slot = False
+        self.has_static_slot = False
         self._retired_from: PowerDomainId | None = None
 
         # The cap, and the timers of trading
@@ -152,7 +152,7 @@ class RackPower:
         self._trade_delay_seconds = decide_seconds
 
         # Regulation of the mean draw
-        self._regulation = Regulation(self._domains)
+        self.regulation = Regulation(self._domains)
         self.may_lend = False
         """Whether to pool the allowance."""
         self._reported_demands: dict[PowerDomainId, PowerDemand] = {}
@@ -230,7 +230,7 @@ class RackPower:
                 domain.divide_budget(self.older_peers, now)
                 if self._is_nested:
                     domain.acknowledge_covered(self._actuator.bound_watts(now), now)
-            self._regulation.check_floor(self._reported_demands, now)
+            self.regulation.check_floor(self._reported_demands, now)
         self._queue_hardware_effects(self._actuator.advance(now))
         return self._settle(now)
 
@@ -249,7 +249,7 @@ class RackPower:
             demand=self._demand,
             reason=self._reason,
             cover_watts=max(
-                (domain._portion.at_node(domain.cover_watts) for domain in self._domains.values()),
+                (domain.portion.at_node(domain.cover_watts) for domain in self._domains.values()),
                 default=0,
             ),
             throttle_watts=max(
@@ -259,8 +259,8 @@ class RackPower:
             is_short=self.is_short,
             is_parked=self._is_parked,
             budget_control=self.budget_control(now),
-            allowance_watts=self._regulation.allowance_watts,
-            borrowed_watts=self._regulation.pooled_excess_watts,
+            allowance_watts=self.regulation.allowance_watts,
+            borrowed_watts=self.regulation.pooled_excess_watts,
         )
 
     @property
@@ -272,15 +272,15 @@ class RackPower:
         """Return the domain that allows this node the lowest cap, or has not admitted it."""
         if self._unlisted_in or not self._domains:
             return self._unlisted_in
-        is_held_by_share = self._regulation.is_held_by_share(now)
+        is_held_by_share = self.regulation.is_held_by_share(now)
 
         def cap_watts(domain_id: PowerDomainId) -> int:
             domain = self._domains[domain_id]
             ceiling = domain.ceiling_watts(self._demand)
             if is_held_by_share:
                 return ceiling
-            extra_watts = max(0, round(self._regulation.extra_watts(domain)))
-            return self._regulation.busy_cap_watts(domain, ceiling, now, extra_watts)
+            extra_watts = max(0, round(self.regulation.extra_watts(domain)))
+            return self.regulation.busy_cap_watts(domain, ceiling, now, extra_watts)
 
         return min(sorted(self._domains), key=cap_watts)
 
@@ -288,12 +288,12 @@ class RackPower:
         """Whether the peak of `binding_domain` holds this node back, rather than its budget."""
         domain_id = self.binding_domain(now)
         domain = self._domains.get(domain_id) if domain_id else None
-        if any(each._minute.is_bursting for each in self._regulation.domains):
+        if any(each.minute.is_bursting for each in self.regulation.domains):
             return False  # the budget binds if this load lasts
         return (
             domain is not None
             and domain.is_capped_by_peak
-            and self._regulation.is_held_by_share(now)
+            and self.regulation.is_held_by_share(now)
         )
 
     @property
@@ -305,8 +305,8 @@ class RackPower:
         """Return the cap that a fully busy node would get here; None if no node is short."""
         weight = replace(self._demand, gain_ratio=1.0).weight
         caps = (
-            self._regulation.busy_cap_watts(
-                domain, domain._portion.at_node(round(domain.level_watts * weight)), now
+            self.regulation.busy_cap_watts(
+                domain, domain.portion.at_node(round(domain.level_watts * weight)), now
             )
             for domain in self._domains.values()
             if domain.level_watts is not None
@@ -319,33 +319,33 @@ class RackPower:
         That is the cap alone, or feedback from a meter. The result is `EXCEEDED` if the draw stays
         above the allowance, or if the allowance has not even covered the floor for a while.
         """
-        return self._regulation.control(now)
+        return self.regulation.control(now)
 
     def set_older_peers(self, peers: Collection[NodeId]) -> None:
         """Record the members whose agents ignore a peak."""
         self.older_peers = peers
 
-    def _record_members(self, maxima: Maxima, caps: Mapping[NodeId, ReportedCap]) -> None:
+    def record_members(self, maxima: Maxima, caps: Mapping[NodeId, ReportedCap]) -> None:
         """Record the hardware's maximum and the cap that each member last reported."""
         for domain in self._domains.values():
-            domain._record_members(maxima, caps)
+            domain.record_members(maxima, caps)
 
-    def _record_draws(self, draws: Mapping[NodeId, PooledDraw]) -> None:
+    def record_draws(self, draws: Mapping[NodeId, PooledDraw]) -> None:
         """Record the draws that the rack's other nodes have gossiped."""
-        for domain in self._regulation.domains:
+        for domain in self.regulation.domains:
             for node_id, (watts, at_seconds) in draws.items():
                 if node_id != self._own:
-                    domain._record_draw(node_id, watts, at_seconds)
+                    domain.record_draw(node_id, watts, at_seconds)
 
-    def _derate(self, ratios: Mapping[PowerDomainId, float]) -> None:
+    def derate(self, ratios: Mapping[PowerDomainId, float]) -> None:
         """Count this node's draw at these ratios, from the next demand on."""
         for domain_id, domain in self._domains.items():
-            domain._derate(ratios.get(domain_id, 1.0), self._regulation.floor_watts)
+            domain.derate(ratios.get(domain_id, 1.0), self.regulation.floor_watts)
 
-    def _restore_cuts(self, cuts_ppm: Mapping[str, int], now: float) -> None:
+    def restore_cuts(self, cuts_ppm: Mapping[str, int], now: float) -> None:
         """Continue the last run's emergency cuts, before any cap is chosen."""
         for domain_id, cut_ppm in cuts_ppm.items():
-            self._domains[PowerDomainId(domain_id)]._restore_cut(cut_ppm, now)
+            self._domains[PowerDomainId(domain_id)].restore_cut(cut_ppm, now)
 
     def add_observers(self, peers: Collection[NodeId]) -> None:
         """Record members in shadow mode. They never trade, so they hold their initial shares."""
@@ -380,7 +380,7 @@ class RackPower:
     def equal_allowance_watts(self) -> int | None:
         """The mean draw that equal shares would allow this node; None without a peak."""
         allowances = (
-            int(domain.allowance_ratio * (self._regulation.floor_watts + domain.equal_watts))
+            int(domain.allowance_ratio * (self.regulation.floor_watts + domain.equal_watts))
             for domain in self._domains.values()
             if domain.is_regulated
         )
@@ -390,7 +390,7 @@ class RackPower:
     def is_above_equal_share(self) -> bool:
         """Whether the peers would have less than under static caps if this node stopped now."""
         return any(
-            domain._portion.at_node(domain.ledger.view().own_watts - TRANSFER_WATTS_MIN)
+            domain.portion.at_node(domain.ledger.view().own_watts - TRANSFER_WATTS_MIN)
             > domain.equal_watts
             for domain in self._domains.values()
         )
@@ -514,7 +514,7 @@ class RackPower:
         """
         was_parked = self._is_parked
         rack_config = configs.get(self._rack_domain_id)
-        self._has_static_slot = rack_config is not None and any(
+        self.has_static_slot = rack_config is not None and any(
             slot.is_static and slot.node_id == self._own for slot in rack_config.slots
         )
         self._awaits_configs = False
@@ -526,7 +526,7 @@ class RackPower:
             if domain_id == self._rack_domain_id or rack in contained_racks(config, self._racks)
         ]
         self._required_domains += circuits
-        if self._has_static_slot:  # rows and circuits count a rack's static loads without shares
+        if self.has_static_slot:  # rows and circuits count a rack's static loads without shares
             self._required_domains = []
         for domain_id, config in configs.items():
             if domain_id not in self._domains:
@@ -537,8 +537,8 @@ class RackPower:
                 self._retired_from = domain_id
             self._domains[domain_id].apply_config(config, now, is_kept=are_kept)
             self._domains[domain_id].divide_budget(self.older_peers, now)
-        floors = (config._node_floor_watts(self._own) for config in configs.values())
-        self._regulation.floor_watts = min(
+        floors = (config.node_floor_watts(self._own) for config in configs.values())
+        self.regulation.floor_watts = min(
             (watts for watts in floors if watts is not None), default=0
         )
         if any(config.portions.by_node for config in configs.values()):
@@ -614,7 +614,7 @@ class RackPower:
         is_unchanged = domain.domain_id in self._unchanged_ledgers
         return domain.ledger.is_checking_rollback and not is_unchanged
 
-    def _verified_ledgers(self) -> list[LedgerState]:
+    def verified_ledgers(self) -> list[LedgerState]:
         """Return the durable states that have passed their check, and that no peer disputes."""
         return [
             domain.ledger.state
@@ -622,7 +622,7 @@ class RackPower:
             if not self._may_be_old_copy(domain) and not domain.ledger.is_outdated
         ]
 
-    def _continue_from(self, verified: Iterable[LedgerState]) -> None:
+    def continue_from(self, verified: Iterable[LedgerState]) -> None:
         """Trust the stored ledgers that are still as this process's previous run verified them.
 
         A reset of one domain starts a new run at the floor. The node would stay there while the
@@ -636,17 +636,17 @@ class RackPower:
 
     def set_demand(self, demand: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
-        self._demand = self._regulation.demand = demand
+        self._demand = self.regulation.demand = demand
         self._report_demand(now)
         return self._settle(now)
 
     def _report_demand(self, now: float) -> None:
         """Give each ledger the demand to report, and announce a significant change at once."""
         for domain_id, domain in self._domains.items():
-            reported = self._regulation.demand_in(domain, self._usable_demand(domain, now), now)
+            reported = self.regulation.demand_in(domain, self._usable_demand(domain, now), now)
             if self._is_leaving:
-                reported = _at_most(reported, domain._leaving_watts)
-            reported = domain._carried_demand(reported)
+                reported = _at_most(reported, domain.leaving_watts)
+            reported = domain.carried_demand(reported)
             if reported.gpu_model and not self._is_leaving:
                 peers = {} if self.older_peers else domain.rebalancer.live_demands(now)
                 reported = balanced_demand(reported, domain.ledger.state.node_id, peers)
@@ -666,24 +666,24 @@ class RackPower:
         demand = self._demand
         if self._unlisted_in in self._circuits:  # parked, perhaps until an operator acts
             return _at_most(demand, 0)
-        own_extra_watts = self._regulation.extra_watts(domain)
+        own_extra_watts = self.regulation.extra_watts(domain)
         caps = []
         for other in self._domains.values():
             usable_watts = None if other is domain else other.usable_watts(demand)
             if usable_watts is None:
                 continue
             # What other racks leave unused is usable only as far as this domain's shares cover it.
-            extra_watts = max(0, round(self._regulation.extra_watts(other) - own_extra_watts))
-            caps.append(self._regulation.busy_cap_watts(other, usable_watts, now, extra_watts))
+            extra_watts = max(0, round(self.regulation.extra_watts(other) - own_extra_watts))
+            caps.append(self.regulation.busy_cap_watts(other, usable_watts, now, extra_watts))
         return _at_most(demand, min(caps)) if caps else demand
 
-    def _resume_cap(self, in_force_watts: int) -> None:
+    def resume_cap(self, in_force_watts: int) -> None:
         """Keep the cap that feedback had found before a restart of a few seconds."""
-        self._regulation.resumed_cap_watts = in_force_watts
+        self.regulation.resumed_cap_watts = in_force_watts
 
     def set_draw_bound(self, watts: float | None) -> None:
         """Record the devices' draw plus the whole reserve, before the meter's reading."""
-        self._regulation.draw_bound_watts = watts
+        self.regulation.draw_bound_watts = watts
 
     def handle_node_draw(
         self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
@@ -693,7 +693,7 @@ class RackPower:
         `reserve_watts` is the unused part of what a cap reserves for uncapped components.
         """
         view = self._actuator.view(now)
-        self._regulation.handle_draw(
+        self.regulation.handle_draw(
             draw_watts,
             now,
             in_force_watts=view.in_force_watts,
@@ -709,7 +709,7 @@ class RackPower:
 
         The ledger clears its refusal flag as soon as no transfer needs a lower cap.
         """
-        if not self._actuator.is_refusing or not self._regulation.domains:
+        if not self._actuator.is_refusing or not self.regulation.domains:
             return
         bound = self._actuator.bound_watts(now)
         if bound is not None and bound <= self._demand.minimum_watts:
@@ -802,7 +802,7 @@ class RackPower:
             for domain in self._domains.values():
                 if is_refused:
                     domain.queue_ledger_effects(domain.ledger.handle_cap_refused(now))
-                if domain._set_bound(bound, now):
+                if domain.set_bound(bound, now):
                     has_changed = True
             if not has_changed:
                 break
@@ -821,12 +821,12 @@ class RackPower:
             (domain.ceiling_watts(self._demand), domain.cap_reason)
             for domain in self._domains.values()
         ]
-        claims += self._regulation.claims(now)
+        claims += self.regulation.claims(now)
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))
         elif self._is_parked:
             claims.append((0, f"it has no slot in {self._unlisted_in}"))
-        elif self._has_static_slot:  # the floor is the slot's watts
+        elif self.has_static_slot:  # the floor is the slot's watts
             claims.append((0, f"its static slot in {self._rack_domain_id}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
@@ -845,7 +845,7 @@ class RackPower:
             return None
         if all(domain.config is not None for domain in self._domains.values()):
             # A peak that is set later must not revive the last run's cap.
-            self._regulation.resumed_cap_watts = None
+            self.regulation.resumed_cap_watts = None
         watts, self._reason = min(claims)
         return watts
 
@@ -856,7 +856,7 @@ class RackPower:
         """
         if self._actuator.view(now).wanted_watts is not None:
             return False
-        if not any(domain.ledger._is_opening for domain in self._domains.values()):
+        if not any(domain.ledger.is_opening for domain in self._domains.values()):
             return False
         self._opening_seconds = min(self._opening_seconds, now)
         return now - self._opening_seconds < _OPENING_SECONDS_MAX

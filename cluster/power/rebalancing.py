@@ -110,7 +110,7 @@ class Rebalancer:
         self._observers: dict[NodeId, int] = {}
         self.confirmed_sequences: Mapping[NodeId, int] = {}
         """The budget that each member had confirmed before this node restarted."""
-        self._maxima: Mapping[NodeId, float] = {}
+        self.maxima: Mapping[NodeId, float] = {}
         """What each member's hardware can draw, at the inlet."""
         # Each cache is a result, and the inputs that it was computed from.
         self._targets: Mapping[NodeId, int] = {}
@@ -127,8 +127,9 @@ class Rebalancer:
         """
         return self._observers
 
-    def _record_maxima(self, maxima: Mapping[NodeId, float]) -> None:
-        self._maxima = maxima
+    def record_maxima(self, maxima: Mapping[NodeId, float]) -> None:
+        """Replace the members' known maximum draws."""
+        self.maxima = maxima
 
     def add_observers(self, shares: Mapping[NodeId, int]) -> None:
         """Record members in shadow mode, unless they have reported an account."""
@@ -432,7 +433,7 @@ class Rebalancer:
                 rows[node_id] = row
         return rows
 
-    def _changing_epoch(self, members: Sequence[NodeId], now: float) -> dict[NodeId, int]:
+    def changing_epoch(self, members: Sequence[NodeId], now: float) -> dict[NodeId, int]:
         """Return the shares of the members that keep their allowance while an epoch changes.
 
         A live member does so although it cannot trade. A successor that has never reported is still

@@ -75,9 +75,9 @@ class Regulation:
 
     def extra_watts(self, domain: PowerDomain) -> float:
         """Return how far a domain's pool lets this node exceed its allowance; negative to repay."""
-        if not (domain.is_regulated and domain._minute.extra_ratio):
+        if not (domain.is_regulated and domain.minute.extra_ratio):
             return 0.0
-        return domain._minute.extra_ratio * self._allowance_in(domain)
+        return domain.minute.extra_ratio * self._allowance_in(domain)
 
     def _permitted_watts(self, domain: PowerDomain) -> float:
         """Return the draw that a domain permits this node at present."""
@@ -113,11 +113,11 @@ class Regulation:
         if in_force_watts is None or not self._has_first_cap:
             draw_watts = None
         domains = self.domains
-        is_pooled = may_pool and domains and all(domain._may_pool for domain in domains)
+        is_pooled = may_pool and domains and all(domain.may_pool for domain in domains)
         self.pooled_draw_watts = draw_watts if is_pooled else None
-        is_recovering = self._regulator._is_recovering(allowance or 0, now)
+        is_recovering = self._regulator.is_recovering(allowance or 0, now)
         for domain in domains:
-            domain._account_for_draw(self.pooled_draw_watts, now, is_recovering=is_recovering)
+            domain.account_for_draw(self.pooled_draw_watts, now, is_recovering=is_recovering)
         if draw_watts is None or allowance is None or in_force_watts is None:
             self._regulator.lose_meter()
         else:
@@ -128,7 +128,7 @@ class Regulation:
     ) -> None:
         """Give the regulator the part of the draw that counts against the lowest allowance."""
         domains = self.domains
-        is_free = all(domain._minute.is_free for domain in domains)
+        is_free = all(domain.minute.is_free for domain in domains)
         if not is_free:
             extra_watts = min(map(self._permitted_watts, domains)) - allowance_watts
             if abs(extra_watts) > _EXTRA_RATIO_MIN * allowance_watts:
@@ -143,7 +143,7 @@ class Regulation:
             bound_watts=self.draw_bound_watts,
         )
         if is_free:
-            self._regulator._rest()
+            self._regulator.rest()
 
     # Caps and demands, in watts above the floor
 
@@ -162,13 +162,13 @@ class Regulation:
         # A higher cap was not set under these shares: the last agent only observed.
         if resumed_watts <= self._ceiling_watts:
             slack_watts = self.floor_watts + resumed_watts - allowance_watts
-            self._regulator._resume(max(0, slack_watts), now)
+            self._regulator.resume(max(0, slack_watts), now)
             self._has_first_cap = True
 
     def _reason(self) -> str:
         domain = self._lowest_domain
         assert domain is not None
-        if domain._minute.extra_ratio > 0:  # the lowest allowance may not be what binds
+        if domain.minute.extra_ratio > 0:  # the lowest allowance may not be what binds
             domain = min(self.domains, key=self._permitted_watts)
         if domain.limits.mean_watts is None:
             bound = "continuous budget"
@@ -177,15 +177,15 @@ class Regulation:
         else:
             bound = "temporary mean limit"
         reason = f"the {bound} of {domain.domain_id}"
-        if domain._minute.extra_ratio < -_EXTRA_RATIO_MIN:
+        if domain.minute.extra_ratio < -_EXTRA_RATIO_MIN:
             reason += ", lowered for up to a minute to repay a burst"
         return reason
 
     def _isolation_claims(self) -> Iterator[tuple[int, str]]:
         """Yield the caps at which members that cannot hear this node count it."""
         for domain in self.domains:
-            if domain._isolated_cap_watts is not None:
-                watts = max(domain._isolated_cap_watts, self._allowance_in(domain))
+            if domain.isolated_cap_watts is not None:
+                watts = max(domain.isolated_cap_watts, self._allowance_in(domain))
                 reason = f"the continuous budget of {domain.domain_id}, while no peer answers"
                 yield max(0, watts - self.floor_watts), reason
 
@@ -240,7 +240,7 @@ class Regulation:
         if domain.limits.mean_watts is not None:
             is_metered = control is not BudgetControl.CAP
             draw_watts = self._regulator.mean_watts if is_metered else self.floor_watts
-            shared_watts = domain._portion.at_node(domain.ledger.allowance_watts)
+            shared_watts = domain.portion.at_node(domain.ledger.allowance_watts)
             if draw_watts <= domain.budget_ratio * (self.floor_watts + shared_watts):
                 return BudgetControl.METER if is_metered else BudgetControl.CAP
         return BudgetControl.EXCEEDED
@@ -257,6 +257,6 @@ class Regulation:
         if domain is None:
             return True
         deadband = deadband_watts(reported.get(domain.domain_id, NO_DEMAND))
-        if self._allowance_in(domain) + domain._portion.at_node(deadband) >= self.floor_watts:
+        if self._allowance_in(domain) + domain.portion.at_node(deadband) >= self.floor_watts:
             return True
         return self._regulator.control(now) is not BudgetControl.CAP

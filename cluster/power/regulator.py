@@ -24,7 +24,7 @@ _READING_SECONDS_MAX = 5.0
 """Readings arrive every second; without them the slack expires."""
 SLACK_RATIO_MAX = 0.3
 """Bounds the overdraw when an idle node becomes busy, however high the peak is."""
-_DEBT_SECONDS = 0.2
+DEBT_SECONDS = 0.2
 """Debt is measured in seconds of the allowance. This much is tolerated."""
 _BUSY_DEBT_SECONDS = 0.3
 """A busy node leaves this much more for its next pause to repay."""
@@ -39,7 +39,7 @@ _MEAN_SECONDS = 3.0
 _RESPONSE_SECONDS = 2.5
 """Time for a new cap to show in the meter."""
 _ROOM_RATIO_MIN = 0.012
-_BUSY_ROOM_RATIO_MIN = 0.005
+BUSY_ROOM_RATIO_MIN = 0.005
 """Less unused allowance is not worth a write."""
 _PAUSE_SECONDS = 30.0
 """How long readings are kept to detect a job's pauses."""
@@ -118,18 +118,18 @@ class MeanRegulator:
         """Return the slack to expect under full load."""
         return min(self.reserve_watts, self.slack_watts(allowance_watts, now))
 
-    def _is_recovering(self, allowance_watts: int, now: float) -> bool:
+    def is_recovering(self, allowance_watts: int, now: float) -> bool:
         """Whether a cut still holds a busy node below its allowance."""
         usual_watts = min(self.reserve_watts, int(SLACK_RATIO_MAX * allowance_watts))
         is_recent = now - self._lowered_seconds < 2 * _REPAY_SECONDS
         return is_recent and self.slack_watts(allowance_watts, now) < usual_watts
 
-    def _resume(self, slack_watts: int, now: float) -> None:
+    def resume(self, slack_watts: int, now: float) -> None:
         """Start with the slack of the last run. It expires like any other without readings."""
         self._slack_watts = slack_watts
         self._read_seconds = self._changed_seconds = now
 
-    def _rest(self) -> None:
+    def rest(self) -> None:
         """Allow the highest cap, because the domain's account answers for the last reading."""
         self._slack_watts = SLACK_RATIO_MAX * self._allowance_watts
         self._debt_joules = 0.0
@@ -174,7 +174,7 @@ class MeanRegulator:
         slack_watts = self.slack_watts(allowance_watts, now)
         repay_watts = debt_joules / _REPAY_SECONDS
 
-        if debt_joules > _DEBT_SECONDS * allowance_watts:
+        if debt_joules > DEBT_SECONDS * allowance_watts:
             # At this slack, the draw would be below the allowance by the repayment.
             lower_slack_watts = cap_watts - draw_watts - repay_watts
             is_repaying = error_watts < -repay_watts / 2
@@ -188,7 +188,7 @@ class MeanRegulator:
             if is_pulsed:
                 busy_slack_watts = self._busy_gap_watts() + _BUSY_EXCESS_RATIO * allowance_watts
                 room_watts = min(room_watts, busy_slack_watts - slack_watts)
-            room_ratio_min = _BUSY_ROOM_RATIO_MIN if is_busy else _ROOM_RATIO_MIN
+            room_ratio_min = BUSY_ROOM_RATIO_MIN if is_busy else _ROOM_RATIO_MIN
             if room_watts > room_ratio_min * allowance_watts:
                 self._slack_watts = slack_watts + _RAISE_GAIN * room_watts
                 self._changed_seconds = now

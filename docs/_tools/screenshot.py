@@ -7,7 +7,7 @@ from pathlib import Path
 from esnode.base.clock import monotonic_seconds
 from esnode.base.state_dir import announced_address
 from esnode.cli.demo.cluster import DemoCluster, running_demo
-from esnode.cli.demo.tour import _Tour
+from esnode.cli.demo.tour import Tour
 from esnode.client import url_endpoint
 from esnode.views.console.app import Console
 from esnode.views.console.backend import Backend
@@ -16,7 +16,7 @@ from esnode.views.console.launch import svg_of
 SIZE = (136, 38)
 
 
-async def capture(demo: DemoCluster, tour: _Tour) -> str:
+async def capture(demo: DemoCluster, tour: Tour) -> str:
     """Return the power screen at the end of the demo, when power has followed the job."""
     first = demo.machines[0]
     endpoint = url_endpoint(announced_address(first.folder))
@@ -31,7 +31,7 @@ def main() -> None:
     """Run the demo, and write the image beside this file."""
     folder = Path(tempfile.mkdtemp(prefix="esnode-demo-"))
     with running_demo(folder, nodes=3, racks=1, hardware="h100x2", show_progress=print) as demo:
-        tour = _Tour(demo, folder, monotonic_seconds())
+        tour = Tour(demo, folder, monotonic_seconds())
         tour.create_budget()
         image = asyncio.run(capture(demo, tour))
     (Path(__file__).parents[1] / "console.svg").write_text(image, "utf-8")

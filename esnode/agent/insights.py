@@ -30,7 +30,7 @@ from esnode.control.schedulers.kubernetes.settings import kubernetes_settings
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.node_cluster import describe_node_cluster
 from esnode.federation.service import ClusterService
-from esnode.federation.stop_notices import _LEAVE_NOTICE_RPC, STOP_NOTICE_RPC, StopNotices
+from esnode.federation.stop_notices import LEAVE_NOTICE_RPC, STOP_NOTICE_RPC, StopNotices
 from esnode.insights.history import timeline_log
 from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
 from esnode.insights.history.timeline import EventFilter
@@ -38,7 +38,7 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.model.documents.status_rows import HistoryState
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.node.controller import PowerController
-from esnode.power.node.view import _domain_draws_of, _rack_verdict_of
+from esnode.power.node.view import domain_draws_of, rack_verdict_of
 from esnode.telemetry.event_watch import EventWatch
 from esnode.telemetry.metrics.model import AiopsStats, HistoryStats
 
@@ -84,8 +84,8 @@ class Insights:
         cluster.rpc_handlers[_minute_history.HIGHEST_RPC] = self._minutes_api.answer_highest
         self.pods = _make_pod_watch(config, environment)
         self._peers = peers
-        self._receivers = _make_alert_receivers(config)
-        self._alerts = _make_cluster_alerts(config, self._receivers, cache, cluster, peers)
+        self.receivers = _make_alert_receivers(config)
+        self._alerts = make_cluster_alerts(config, self.receivers, cache, cluster, peers)
         self.aiops: AiopsService | None = None
         if config.enable_aiops:
             from esnode.insights.aiops import service
@@ -105,8 +105,8 @@ class Insights:
         self._aiops_api = aiops_api.AiopsApi(self.aiops, peers)
         self.stop_notices = StopNotices(cluster.events, peers, cluster.publish_stop)
         cluster.rpc_handlers[STOP_NOTICE_RPC] = self.stop_notices.answer
-        cluster.rpc_handlers[_LEAVE_NOTICE_RPC] = self.stop_notices._answer_leave
-        cluster._call_before_leaving(self.stop_notices._announce_leave)
+        cluster.rpc_handlers[LEAVE_NOTICE_RPC] = self.stop_notices.answer_leave
+        cluster.call_before_leaving(self.stop_notices.announce_leave)
         cluster.rpc_handlers[timeline_log.RPC] = self.timeline.answer
         cluster.rpc_handlers[aiops_api.RPC] = self._aiops_api.answer
 
@@ -155,19 +155,20 @@ class Insights:
         else:
             app.get("/v1/demand")(_demand_is_off)
 
-    def _add_controls(self, app: App) -> None:
+    def add_controls(self, app: App) -> None:
         """Add the routes that only the control socket serves."""
         app.post("/v1/control/alerts/test")(self._test_alerts)
 
-    def _conditions(self) -> Iterable[Condition]:
-        if not self._receivers:
+    def conditions(self) -> Iterable[Condition]:
+        """Return the conditions of the alert receivers that cannot be reached."""
+        if not self.receivers:
             return ()
         from esnode.agent.alerts.health import delivery_conditions
 
-        return delivery_conditions(self._receivers)
+        return delivery_conditions(self.receivers)
 
     async def _test_alerts(self, request: Request) -> Response:
-        if not self._receivers:
+        if not self.receivers:
             advice = (
                 "This agent has no alert receiver. Set alert_webhook_url or alertmanager_url, and "
                 "restart the agent."
@@ -177,7 +178,7 @@ class Insights:
 
         gets_cluster_alerts = self._alerts is not None and self._alerts.is_enabled()
         name = self._peers.own_name()
-        return await answer_test_request(request, self._receivers, name, gets_cluster_alerts)
+        return await answer_test_request(request, self.receivers, name, gets_cluster_alerts)
 
     def risk_scores(self) -> Mapping[str, int]:
         """Return the known failure risk scores by GPU UUID."""
@@ -224,18 +225,19 @@ async def _demand_is_off(request: Request) -> Response:
 def _make_alert_receivers(config: Config) -> "list[Receiver]":
     if not (config.alertmanager_url or config.alert_webhook_url):
         return []
-    from esnode.control.alerts.delivery import _make_receivers
+    from esnode.control.alerts.delivery import make_receivers
 
-    return _make_receivers(config)
+    return make_receivers(config)
 
 
-def _make_cluster_alerts(
+def make_cluster_alerts(
     config: Config,
     receivers: "Sequence[Receiver]",
     cache: SnapshotCache,
     cluster: ClusterService,
     peers: ClusterPeers,
 ) -> "ClusterAlerts | None":
+    """Build the sender of cluster alerts; None if it is off or has no receiver."""
     # A site with an Alertmanager may get the same alerts from the Prometheus rules.
     is_auto = config.cluster_alerts == "auto" and not config.alertmanager_url
     if not (receivers and (is_auto or config.cluster_alerts == "on")):
@@ -252,7 +254,7 @@ def _make_cluster_alerts(
 
 def _is_scraped(cache: SnapshotCache) -> bool:
     """Whether Prometheus watches this agent, so that its rules may send the same alerts."""
-    scraped_at = cache._scraped_at_seconds
+    scraped_at = cache.scraped_at_seconds
     return scraped_at is not None and trio.current_time() - scraped_at < _SCRAPED_SECONDS
 
 
@@ -267,7 +269,7 @@ def _make_demand_recorder(
         assert cache.latest is not None  # the recorder wakes after a tick
         return cache.latest.unix_seconds, cache.latest.snapshot
 
-    return DemandRecorder(state_folder, config, power, latest, partial(_rack_verdict_of, power))
+    return DemandRecorder(state_folder, config, power, latest, partial(rack_verdict_of, power))
 
 
 def _make_minute_recorder(
@@ -279,7 +281,7 @@ def _make_minute_recorder(
     def domains() -> list[DomainReading]:
         return [
             DomainReading(domain.domain_id, draw, domain.peak_watts)
-            for domain, draw in _domain_draws_of(power)
+            for domain, draw in domain_draws_of(power)
         ]
 
     return MinuteRecorder(state_folder, config, domains)

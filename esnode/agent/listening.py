@@ -13,7 +13,7 @@ from typing import NamedTuple
 import trio
 
 from cluster.base.structs import replace
-from esnode.agent.api.endpoints import _certificate, url_of
+from esnode.agent.api.endpoints import certificate, url_of
 from esnode.agent.api.listener import ListenError, open_sockets
 from esnode.agent.api.server import Server
 from esnode.agent.assembly.components import Components
@@ -79,7 +79,7 @@ async def open_when_usable(
 
 def _check(config: Config) -> None:
     """Raise the `ListenError` that `_open` would, without building a server."""
-    _certificate(config)
+    certificate(config)
     for sock in open_sockets(config.listen_address):
         sock.close()
 

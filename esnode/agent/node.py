@@ -114,7 +114,7 @@ class Node:
             clock=clock, before_beat_seconds=FIRST_TICK_SECONDS
         )
         self._beat = Beat()
-        self._collectors._call_after_rounds(self._beat.note_readings)
+        self._collectors.call_after_rounds(self._beat.note_readings)
         self._components = components = Components(lambda: self.config, environment, clock)
         self._collection_loop = CollectionLoop(components, self._collectors)
         keeper = ConfigKeeper(components.state_folder, components.power, lambda: self._loaded)
@@ -185,7 +185,7 @@ class Node:
         self._beat.end_tick()
         if needs_every_second(self._components, self._collection_loop):
             self._beat.wake()
-        elif self._collectors._is_reading:
+        elif self._collectors.is_reading:
             self._beat.note_readings()
 
     def _reload(self) -> None:
@@ -289,7 +289,7 @@ class Node:
         log.info("state_dir_usable")
         self.work.error = self._components.state_problem = ""
         self._endpoints.releasing.restore()
-        self.events._use_state()
+        self.events.use_state()
         await self._start_controllers(nursery)
         await nursery.start(self._endpoints.serve_control, self._state, ready)
         await nursery.start(announce, self._state, self.addresses)
@@ -317,7 +317,7 @@ class Node:
                 is_aligned = True
 
     async def _rest(self) -> None:
-        self._components.snapshots._expect_rest(REST_SECONDS_MAX)
+        self._components.snapshots.expect_rest(REST_SECONDS_MAX)
         await self._beat.rest()
 
     def _take_snapshot(self, now: float) -> Snapshot:

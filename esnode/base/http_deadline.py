@@ -7,9 +7,9 @@ from typing import Any
 
 import httpx
 
-from esnode.base.optional_imports import _synchronous_httpcore
+from esnode.base.optional_imports import synchronous_httpcore
 
-with _synchronous_httpcore():
+with synchronous_httpcore():
     import httpcore
 
 Remaining = Callable[[], float]

@@ -26,7 +26,7 @@ def allow_rich() -> None:
 
 
 @contextmanager
-def _synchronous_httpcore() -> Iterator[None]:
+def synchronous_httpcore() -> Iterator[None]:
     """Import httpcore without trio and HTTP/2, which take a third of a short command's time.
 
     The caller imports httpcore inside the `with` block, where those packages look uninstalled. On

@@ -108,7 +108,7 @@ def announced_address(path: Path) -> str | None:
     return address.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
 
-def _announced_pid(path: Path) -> int | None:
+def announced_pid(path: Path) -> int | None:
     """Return the process of the agent using this state directory; ``None`` if none is running."""
     try:
         pid = int(json.loads((path / ADDRESS_NAME).read_text())["pid"])

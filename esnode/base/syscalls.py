@@ -24,7 +24,7 @@ def pidfd_open(pid: int) -> int:
         return os.pidfd_open(pid)
     if abs(pid) > _PID_MAX:  # the kernel would truncate it to another process's ID
         raise OverflowError(f"process ID {pid} is out of range")
-    return _syscall(_SYS_PIDFD_OPEN, pid, 0)
+    return syscall(_SYS_PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(descriptor: int, number: int) -> None:
@@ -32,7 +32,7 @@ def pidfd_send_signal(descriptor: int, number: int) -> None:
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(descriptor, number)
     else:
-        _syscall(_SYS_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
+        syscall(_SYS_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
 
 
 def fixed_size_memfd(name: str, size_bytes: int) -> int:
@@ -55,7 +55,8 @@ def _libc() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)
 
 
-def _syscall(*arguments: int) -> int:
+def syscall(*arguments: int) -> int:
+    """Make a Linux system call by its number. Raises `OSError` if it fails."""
     return _checked(_libc().syscall(*map(ctypes.c_long, arguments)))
 
 

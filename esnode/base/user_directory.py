@@ -39,7 +39,7 @@ async def name_of(user_id: int) -> str:
         return str(user_id)
 
 
-class _UserNames:
+class UserNames:
     """Remembers the names of UIDs, because telemetry knows only the UID of a process."""
 
     def __init__(self) -> None:

@@ -57,14 +57,14 @@ def system_checks(
     yield check_clock(sysfs)
     yield check_state_dir(state_dir, procfs)
     yield check_cgroups(procfs)
-    yield from _check_selinux(state_dir, procfs, sysfs)
+    yield from check_selinux(state_dir, procfs, sysfs)
 
 
-def _check_selinux(state_dir: Path, procfs: Path, sysfs: Path) -> Iterator[Check]:
+def check_selinux(state_dir: Path, procfs: Path, sysfs: Path) -> Iterator[Check]:
     """Check the agent's domain. This command has another, so its own readings prove nothing."""
-    from esnode.base.state_dir import _announced_pid
+    from esnode.base.state_dir import announced_pid
 
-    if (pid := _announced_pid(state_dir)) is None:
+    if (pid := announced_pid(state_dir)) is None:
         return
     try:
         is_enforcing = (sysfs / "fs/selinux/enforce").read_text().strip() == "1"

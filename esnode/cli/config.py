@@ -222,13 +222,13 @@ def _unset(ctx: click.Context, names: tuple[str, ...]) -> None:
     esnode config unset tls_certificate_path tls_key_path
     """
     from esnode.cli.setup_checks import file_problems, warn
-    from esnode.config.edit import _unset_keys
+    from esnode.config.edit import unset_keys
 
     names = tuple(dict.fromkeys(names))
     try:
         named = _named_file(ctx)
         file = named or _file_to_edit(names)
-        removed = _unset_keys(file, names)
+        removed = unset_keys(file, names)
     except ConfigError as error:
         fail(*error.problems, code=EXIT_USAGE)
     if removed:

@@ -38,7 +38,7 @@ from esnode.views.text import fields
 from esnode.views.text.filter import parse_filter, parse_order, sort_rows
 from esnode.views.text.free_gpus import availability_lines
 from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
-from esnode.views.text.jobs import _speed_notes, job_state, missing_jobs
+from esnode.views.text.jobs import job_state, missing_jobs, speed_notes
 from esnode.views.text.no_gpus import why_gpus_are_unknown
 from esnode.views.text.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import one_line
@@ -66,7 +66,7 @@ _STANDALONE_COLUMNS = (
     fields.text("NODE", "name"),
     fields.text("STATE", "state"),
     fields.numeric("GPUS", "gpu_count"),
-    fields._draw_column(),
+    fields.draw_column(),
 )
 _with_watch = click.option("--watch", "-w", "is_watching", is_flag=True, help="Refresh every 2 s.")
 
@@ -274,7 +274,7 @@ def jobs(
         document = _fetch_jobs(endpoint, is_all=is_all)
         with parsing_response(endpoint.shown):
             if node is not None:
-                document = _of_node(document, node)
+                document = of_node(document, node)
             return {**document, "jobs": selected(document["jobs"])}
 
     def render(document: ClusterJobList) -> tuple[str, list[str]]:
@@ -310,7 +310,7 @@ def _words(options: Sequence[str]) -> set[str]:
     return {word.strip() for text in options for word in text.split(",")} - {""}
 
 
-def _of_node(document: ClusterJobList, node: str) -> ClusterJobList:
+def of_node(document: ClusterJobList, node: str) -> ClusterJobList:
     """Reduce a job list to one node; exit if there is no such node."""
     node = shown_node_name(node, [row["name"] for row in document["nodes"]])
     reports = [row for row in document["nodes"] if row["name"] == node]
@@ -381,7 +381,7 @@ def gpus(
             if names:
                 known = _node_names(document)
                 unmatched[:] = [name for name in names if shown_node_name(name, known) not in known]
-                document = _of_nodes(document, names)
+                document = of_nodes(document, names)
             summary[:] = map(one_line, availability_lines(document["gpus"]))
             rows = list(filter(condition, document["gpus"]))
             if is_free:
@@ -416,7 +416,8 @@ def _node_names(document: ClusterGpus) -> set[str]:
     return {*with_rows, *document["unreachable"], *document.get("unidentified", ())}
 
 
-def _of_nodes(document: ClusterGpus, names: Sequence[str]) -> ClusterGpus:
+def of_nodes(document: ClusterGpus, names: Sequence[str]) -> ClusterGpus:
+    """Narrow a listing of GPUs to these nodes."""
     known = _node_names(document)
     names = [shown_node_name(name, known) for name in names]
     narrowed = document.copy()
@@ -477,7 +478,7 @@ def _job_notes(document: ClusterJobList) -> list[str]:
     local_only = [f"only this node is listed: {warning}"] if warning else []
     return [
         one_line(line)
-        for line in (*local_only, *missing_jobs(document["nodes"]), *_speed_notes(document["jobs"]))
+        for line in (*local_only, *missing_jobs(document["nodes"]), *speed_notes(document["jobs"]))
     ]
 
 

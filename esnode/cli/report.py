@@ -123,7 +123,7 @@ def report(
         if as_json:
             echo(json.dumps(usage if job else document, indent=2))
         elif as_csv:
-            echo_document(_csv(document))
+            echo_document(report_csv(document))
         elif document["rows"]:
             echo(table(*usage_table(document), widest={0: 48}))
             echo(fitted("\n".join(("", *usage_notes(document))), indent=2))
@@ -183,7 +183,8 @@ def _page(document: "Report", racks: "ReportRacks") -> "Page":
     return page
 
 
-def _csv(document: UsageReport) -> str:
+def report_csv(document: UsageReport) -> str:
+    """Render a usage report as CSV."""
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow((*_CSV_COLUMNS, "since", "until", *_LATER_CSV_COLUMNS))

@@ -144,12 +144,12 @@ def member_problems(config: Config, rack: str, seeds: Sequence[str] = ()) -> Ite
 
 def stopped_agent_problems(config: Config, folder: Path) -> Iterator[str]:
     """Say why an identity that was saved in this state directory may never be used."""
-    from esnode.config.load import _SYSTEM_STATE_DIR
+    from esnode.config.load import SYSTEM_STATE_DIR
     from esnode.power.rack.mounts import ephemeral_reason
 
-    if config.state_dir is None and folder != _SYSTEM_STATE_DIR and _has_service():
+    if config.state_dir is None and folder != SYSTEM_STATE_DIR and _has_service():
         yield (
-            f"the node's key is in {folder}, but the esnode service uses {_SYSTEM_STATE_DIR}. "
+            f"the node's key is in {folder}, but the esnode service uses {SYSTEM_STATE_DIR}. "
             "To enrol the service, start it and run the command as root"
         )
     elif config.hardware == "auto" and _has_service() and (reason := ephemeral_reason(folder)):

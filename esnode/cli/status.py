@@ -73,7 +73,7 @@ def render(document: "NodeStatus", *, is_colored: bool, is_wide: bool = True) ->
     if document["gpus"]:
         parts.append(_gpus(document, paint))
         parts.append(_instances(document))
-    parts.extend(_problem_lines(document, paint, is_wide=is_wide))
+    parts.extend(problem_lines(document, paint, is_wide=is_wide))
     return "\n\n".join(part for part in parts if part)
 
 
@@ -240,7 +240,7 @@ def _throttle(reasons: list[str] | None) -> str:
     return ", ".join(reason for reason in reasons if reason != "gpu_idle") or "none"
 
 
-def _problem_lines(document: "NodeStatus", paint: Any, *, is_wide: bool = True) -> list[str]:
+def problem_lines(document: "NodeStatus", paint: Any, *, is_wide: bool = True) -> list[str]:
     """Return up to three blocks: the problems, how to ignore them, and the missing collectors."""
     problems = [
         *_flag_lines(document, paint),

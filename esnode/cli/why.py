@@ -45,7 +45,7 @@ from esnode.sdk.jobs.job_search import held_jobs
 from esnode.sdk.jobs.jobs import fetch_cluster_jobs, user_of
 from esnode.views.text.gpu_names import named_gpus
 from esnode.views.text.job_causes import CLOCK_CAUSES, unused_gpus_text
-from esnode.views.text.jobs import _stuck_jobs_text, job_state
+from esnode.views.text.jobs import job_state, stuck_jobs_text
 from esnode.views.text.queue import position_text, start_text
 from esnode.views.text.text import duration, one_line
 from esnode.views.text.training import training_lines
@@ -232,7 +232,7 @@ def _print_job_state(what: str, now: _CurrentDecisions) -> None:
         for sentence in training_lines(job):
             echo(fitted(one_line(sentence)))
     for job in now.listed_jobs:
-        echo(fitted(_job_line(job)))
+        echo(fitted(job_line(job)))
         if position := position_text(job):
             start = start_text(job)
             echo(f"It is {position}{start and f', and time limits let it start by {start}'}.")
@@ -249,7 +249,7 @@ def _print_speed(now: _CurrentDecisions, before: "list[AuditEntry]", advice: str
     limits = "Other power limits" if is_self_limited else "Power limits"
     for row in now.usage:
         echo(fitted(_speed_line(row, limits)))
-        if line := _latency_line(row):
+        if line := latency_line(row):
             echo(fitted(line))
     if now.usage and is_self_limited:
         echo("That does not count the power limit that the job asked for.")
@@ -363,7 +363,7 @@ def _with_listing(
     return replace(
         now,
         slowest_gpu=min(slowest_gpus, key=lambda gpu: gpu["clock_megahertz"], default=None),
-        listed_jobs=tuple(job for job in jobs if now.is_job and _needs_reason(job)),
+        listed_jobs=tuple(job for job in jobs if now.is_job and needs_reason(job)),
         succeeded_jobs=tuple(
             job for job in jobs if now.is_job and job["state"] == JobState.SUCCEEDED
         ),
@@ -375,7 +375,8 @@ def _with_listing(
     )
 
 
-def _needs_reason(job: ClusterJob) -> bool:
+def needs_reason(job: ClusterJob) -> bool:
+    """Whether the job's state needs an explanation."""
     return (
         job["phase"] in (Phase.QUEUED, JobState.HELD)
         or job["state"] in UNSUCCESSFUL_JOB_STATES
@@ -384,12 +385,12 @@ def _needs_reason(job: ClusterJob) -> bool:
     )
 
 
-def _job_line(job: ClusterJob) -> str:
+def job_line(job: ClusterJob) -> str:
     """Say why a job is queued or did not finish, or how fast it runs under its own power limit."""
     if job["state"] == JobState.HELD:
         node = job["node_name"]
         is_unprotected = "backup" in job and job["backup"]["is_unprotected"]
-        remedy = job["why"] if is_unprotected else _stuck_jobs_text(node)
+        remedy = job["why"] if is_unprotected else stuck_jobs_text(node)
         return one_line(f"{job['name']} is on {node}, which is unreachable; {remedy}.")
     if job["state"] in UNSUCCESSFUL_JOB_STATES:
         has_failed = job["state"] == JobState.FAILED
@@ -473,7 +474,7 @@ def _speed_line(row: ReportRow, limits: str) -> str:
     )
 
 
-def _latency_line(row: ReportRow) -> str:
+def latency_line(row: ReportRow) -> str:
     """Set an inference server's own latency beside the time that it was capped."""
     means = [
         f"{1000 * seconds:,.0f} ms {words}"

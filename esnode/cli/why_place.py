@@ -9,12 +9,12 @@ from cluster.base.members import RESPONDING_STATES
 from cluster.power.domain_ids import is_rack_domain
 from esnode.base.inputs.names import fold_name
 from esnode.base.inputs.ranges import range_list
-from esnode.cli.power.explain import _explanation
+from esnode.cli.power.explain import explanation
 from esnode.client import (
     AgentEndpoint,
     AgentRefused,
     AgentUnreachable,
-    _problems_query,
+    problems_query,
 )
 from esnode.client.routes import fetch
 from esnode.model.documents.cluster import Alert, ClusterStatus, MemberStatus
@@ -82,10 +82,10 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
         for alert in list_alerts(cluster)
         if alert["severity"] != "info" and alert["node" if kind == "node" else "rack"] == name
     ]
-    return Place(kind, name, [*sentences, *_alert_lines(alerts)])
+    return Place(kind, name, [*sentences, *alert_lines(alerts)])
 
 
-def _alert_lines(alerts: Sequence[Alert]) -> list[str]:
+def alert_lines(alerts: Sequence[Alert]) -> list[str]:
     """Give one line to many alerts of one kind, with the first as their example."""
     groups: dict[tuple[str, str], list[Alert]] = {}
     for alert in alerts:
@@ -116,7 +116,7 @@ def _explain_node(
     if not any(node["state"] in RESPONDING_STATES for node in namesakes):
         return [f"The state of {name} is {namesakes[0]['state']}; see `esnode nodes {name}`."]
     try:
-        _, sentences = _explanation(ctx, endpoint, name)
+        _, sentences = explanation(ctx, endpoint, name)
         return sentences
     except PowerCommandError as error:  # the node is under no budget
         return [f"{error}."]
@@ -167,6 +167,6 @@ def _ways_out(endpoint: AgentEndpoint, power: NodePowerStatus) -> list[str]:
 
 def _read_cluster(endpoint: AgentEndpoint, name: str) -> ClusterStatus | None:
     try:
-        return fetch(endpoint, CLUSTER_STATUS, query=_problems_query(name))
+        return fetch(endpoint, CLUSTER_STATUS, query=problems_query(name))
     except (AgentRefused, AgentUnreachable):  # the node is in no cluster
         return None

@@ -185,17 +185,18 @@ def request_document(
     return _read_document(endpoint, response, schema)
 
 
-def _problems_query(*names: str) -> "Query":
+def problems_query(*names: str) -> "Query":
     """Return the query of a cluster status that may omit the nodes of healthy racks not named."""
     if len(names) > 64:  # the agent's limit
         return {}
     return {"nodes": "problems", "with": ",".join(names) or None}
 
 
-def _problems_path(*names: str) -> str:
+def problems_path(*names: str) -> str:
+    """Return the path that asks for the cluster's status with these nodes' problems."""
     from esnode.model.routes.cluster import CLUSTER_STATUS
 
-    return CLUSTER_STATUS.target(query=_problems_query(*names))
+    return CLUSTER_STATUS.target(query=problems_query(*names))
 
 
 def follow(

@@ -40,7 +40,7 @@ def set_keys(file: Path, changes: dict[str, str]) -> None:
     _replace(file, tomlkit.dumps(document), has_secret=has_secret)
 
 
-def _unset_keys(file: Path, names: Iterable[str]) -> list[str]:
+def unset_keys(file: Path, names: Iterable[str]) -> list[str]:
     """Remove settings under any of their names, and return those that the file had.
 
     An unknown key can be removed too, because it keeps the agent from starting.

@@ -24,9 +24,9 @@ from esnode.config.values import without_credentials
 
 FILE_NAME = "esnode.toml"
 SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
-_AGENT_DIR_VARIABLE = "ESNODE_JOB_AGENT_DIR"
+AGENT_DIR_VARIABLE = "ESNODE_JOB_AGENT_DIR"
 """Tells a job the state directory of the agent that runs it."""
-_SYSTEM_STATE_DIR = Path("/var/lib/esnode")
+SYSTEM_STATE_DIR = Path("/var/lib/esnode")
 _LASTING_STATE = {
     "identity": "a cluster identity",
     "jobs/journal.log": "jobs",
@@ -527,7 +527,7 @@ def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
     if config.state_dir is not None:
         return Path(config.state_dir).absolute()
     if system.user_id() == 0:
-        return _SYSTEM_STATE_DIR
+        return SYSTEM_STATE_DIR
     home = environment.get("HOME") or "~"
     state_home = environment.get("XDG_STATE_HOME") or f"{home}/.local/state"
     return Path(state_home).expanduser() / "esnode"
@@ -540,7 +540,7 @@ def agent_folder(loaded: LoadedConfig, environment: Mapping[str, str] = os.envir
     Inside a job, it is that of the job's agent if no other agent is configured or found.
     """
     folder = _usual_agent_folder(loaded, environment)
-    of_job = environment.get(_AGENT_DIR_VARIABLE)
+    of_job = environment.get(AGENT_DIR_VARIABLE)
     if of_job and loaded.config.state_dir is None and not os.path.exists(folder / "agent.sock"):
         return Path(of_job)
     return folder
@@ -551,18 +551,18 @@ def _usual_agent_folder(loaded: LoadedConfig, environment: Mapping[str, str]) ->
     if not _is_system_agent_alternative(loaded, own_folder):
         return own_folder
     if not os.path.exists(own_folder):  # also if this user may not enter $HOME
-        return _SYSTEM_STATE_DIR
+        return SYSTEM_STATE_DIR
     from esnode.base.state_dir import has_agent
 
     is_in_use = _lasting_state(own_folder) or has_agent(own_folder)
-    return own_folder if is_in_use else _SYSTEM_STATE_DIR
+    return own_folder if is_in_use else SYSTEM_STATE_DIR
 
 
 def _is_system_agent_alternative(loaded: LoadedConfig, own_folder: Path) -> bool:
     """Whether the system service is an alternative to the user's default state directory."""
-    if loaded.config.state_dir is not None or own_folder == _SYSTEM_STATE_DIR:
+    if loaded.config.state_dir is not None or own_folder == SYSTEM_STATE_DIR:
         return False
-    return os.path.exists(_SYSTEM_STATE_DIR / "agent.sock")
+    return os.path.exists(SYSTEM_STATE_DIR / "agent.sock")
 
 
 def _lasting_state(folder: Path) -> str:
@@ -573,13 +573,13 @@ def _lasting_state(folder: Path) -> str:
     return ""
 
 
-def _system_agent_hint(loaded: LoadedConfig, folder: Path) -> str:
+def system_agent_hint(loaded: LoadedConfig, folder: Path) -> str:
     """Explain why `agent_folder` chose `folder` over the system service's, if state decided."""
     if not _is_system_agent_alternative(loaded, folder) or not (state := _lasting_state(folder)):
         return ""
     return (
         f"The system agent was not asked, because your own agent has {state}. To use the system "
-        f"agent, pass `--state-dir {_SYSTEM_STATE_DIR}` or set ESNODE_STATE_DIR"
+        f"agent, pass `--state-dir {SYSTEM_STATE_DIR}` or set ESNODE_STATE_DIR"
     )
 
 

@@ -175,7 +175,7 @@ def _meter(table: _Table) -> MeterSpec:
         max_watts=table.get("max_watts", values.parse_watts, MAX_WATTS[role]),
         is_enabled=table.get("enabled", parse_boolean, True),
         rack=table.get("rack", lambda value: parse_name(value, parse_rack), ""),
-        nodes=table.get("nodes", _names, ()),
+        nodes=table.get("nodes", parse_names, ()),
     )
 
     table.refuse_unknown_keys()
@@ -353,7 +353,8 @@ def _meter_id(value: object) -> str:
     return text
 
 
-def _names(value: object) -> tuple[str, ...]:
+def parse_names(value: object) -> tuple[str, ...]:
+    """Parse a list of node names, and reject patterns and ranges."""
     names = tuple(map(fold_name, meter_points.parse_items(value)))
     if any(re.search(r"[\s*?\[\]{};]", name) for name in names):
         raise BadValue('has a space, pattern or range; list each node: ["gpu-01", "gpu-02"]')

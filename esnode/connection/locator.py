@@ -13,13 +13,13 @@ from esnode.client import AgentEndpoint, socket_endpoint, url_endpoint
 from esnode.config.load import (
     ConfigError,
     LoadedConfig,
-    _system_agent_hint,
     agent_folder,
     current_directory,
     find_file,
     load,
     selected_socket,
     state_directory,
+    system_agent_hint,
 )
 from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.connection.errors import AgentNotFound, InvalidTarget
@@ -148,7 +148,7 @@ class AgentLocator:
         options = f" --state-dir {shlex.quote(str(loaded.config.state_dir))}" if is_flag else ""
         folder = self._folder(loaded)
         endpoint = socket_endpoint(folder / "agent.sock", options=options)
-        if hint := _system_agent_hint(loaded, folder):
+        if hint := system_agent_hint(loaded, folder):
             return replace(endpoint, selector=f"{endpoint.selector}. {hint}")
         return endpoint
 

@@ -19,7 +19,7 @@ from esnode.model.domain_draw import exceeded_bound
 from esnode.model.readings.ignoring.entries import IgnoredConditions, entry_of
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.node.controller import PowerController
-from esnode.power.node.view import _rack_draw_of
+from esnode.power.node.view import rack_draw_of
 
 _LASTING_SECONDS = 10.0
 """A budget cut takes a few seconds to settle, and a power brake also rides out brief dips."""
@@ -78,7 +78,7 @@ class LastingConditions:
             yield Condition.of(ConditionKind.EMERGENCY_THROTTLE)
 
         # An unknown draw counts as none here, because only a known one proves an overload.
-        draw = _rack_draw_of(power, config)["watts"] or 0
+        draw = rack_draw_of(power, config)["watts"] or 0
         bound = "budget"
         bound_watts = config.budget_watts
         if config.peak_watts:

@@ -20,7 +20,7 @@ from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.model.readings.gpu_detail import GpuDetail
 from esnode.model.readings.limits import EnforcedLimit
 
-_UNKNOWN_USER = "an operator"
+UNKNOWN_USER = "an operator"
 RELEASED = "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
 """This reaches many public documents, so only the condition `gpus_released` names the user."""
 OFF = "enable_gpu is off: no GPU is opened"
@@ -42,7 +42,7 @@ class GpuAccess:
         self._open: dict[int, GpuSession] = {}
         self._until: float | None = None
         """End of the release; infinity if indefinite."""
-        self._released_by = _UNKNOWN_USER
+        self._released_by = UNKNOWN_USER
         self.is_wanted = True
         """Whether the configuration enables GPUs."""
 
@@ -65,7 +65,7 @@ class GpuAccess:
             return OFF
         return None if self.released_by is None else RELEASED
 
-    def block(self, seconds: float, *, by: str = _UNKNOWN_USER) -> None:
+    def block(self, seconds: float, *, by: str = UNKNOWN_USER) -> None:
         """Block GPU access for this long. Call `close` to close open sessions."""
         self._released_by = by
         self._until = self._clock() + seconds

@@ -17,7 +17,7 @@ from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.base.clock import boottime_seconds
 from esnode.base.thread_pools import thread_pool
-from esnode.drivers.access import _UNKNOWN_USER, GpuAccess
+from esnode.drivers.access import UNKNOWN_USER, GpuAccess
 from esnode.drivers.device_files import own_device_files
 
 log = structlog.get_logger("esnode")
@@ -57,7 +57,7 @@ class GpuReleaseManager:
         self._read_boot_id = read_boot_id
         self._notify = notify
 
-    async def release(self, seconds: float, *, by: str = _UNKNOWN_USER) -> GpuReleaseStatus:
+    async def release(self, seconds: float, *, by: str = UNKNOWN_USER) -> GpuReleaseStatus:
         """Release the GPUs for `seconds` (infinity: until `end_release`) and return the status."""
         self._access.block(seconds, by=by)
         error = await self._write(partial(self._persist, seconds, by))
@@ -74,7 +74,7 @@ class GpuReleaseManager:
         )
         return status
 
-    async def end_release(self, *, by: str = _UNKNOWN_USER) -> GpuReleaseStatus:
+    async def end_release(self, *, by: str = UNKNOWN_USER) -> GpuReleaseStatus:
         """End the release. The next discovery reopens the GPUs."""
         error = await self._write(self._forget)
         self._access.allow()
@@ -101,7 +101,7 @@ class GpuReleaseManager:
             log.warning("gpus_let_go_unreadable", file=str(self._path))
             return
         if is_of_this_boot and left > 0.0:
-            self._access.block(left, by=str(stored.get("by", _UNKNOWN_USER)))
+            self._access.block(left, by=str(stored.get("by", UNKNOWN_USER)))
             log.warning("gpus_stay_let_go", resume="esnode release --resume")
 
     async def _write(self, change: Callable[[], str]) -> str:

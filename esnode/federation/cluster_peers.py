@@ -194,7 +194,7 @@ class ClusterPeers:
             return is_node(self._folder) and not has_left(self._folder)
         return any(node_id != host.keys.identity.node_id for node_id in host.peer.roster.member_ids)
 
-    def _does_any_run_all_users(self) -> bool:
+    def does_any_run_all_users(self) -> bool:
         """Return whether some peer is known to accept the jobs of every user."""
         if (host := self._host()) is None:
             return False
@@ -291,7 +291,7 @@ class ClusterPeers:
 
 def _has_expired(cluster: ClusterService, identity: NodeIdentity | None) -> bool:
     has_ended = identity is not None and identity.window.end_unix_seconds < unix_seconds()
-    return has_ended and cluster.renewer._is_expiry_enforced()
+    return has_ended and cluster.renewer.is_expiry_enforced()
 
 
 def _peer_node(

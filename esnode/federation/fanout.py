@@ -84,7 +84,7 @@ async def ask_all(
     results = await ask_peers(cluster, peers, kind, body, decode, concurrency=concurrency)
     replies = []
     errors = {}
-    namesakes = _by_name(peers)
+    namesakes = by_name(peers)
     for peer in peers:
         if isinstance(result := results[peer.node_id], PeerRequestFailed):
             reason = UNSUPPORTED if result.is_refused else result.code or str(result)
@@ -94,7 +94,7 @@ async def ask_all(
     return replies, errors
 
 
-def _by_name(peers: Sequence[PeerNode]) -> dict[str, list[PeerNode]]:
+def by_name(peers: Sequence[PeerNode]) -> dict[str, list[PeerNode]]:
     """Group peers by name, so that `unique_name` need not scan a whole site for each of them."""
     namesakes: dict[str, list[PeerNode]] = {}
     for peer in peers:

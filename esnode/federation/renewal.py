@@ -82,7 +82,7 @@ class CertificateRenewer:
         self._has_issuer = False
         self._issuer_checked_seconds = -inf
 
-    def _is_expiry_enforced(self) -> bool:
+    def is_expiry_enforced(self) -> bool:
         """Whether this node is an issuer, or an issuer has signed any member's certificate.
 
         Without an issuer nothing renews a certificate, so its expiry would only stop the jobs.
@@ -96,7 +96,7 @@ class CertificateRenewer:
             )
         return self._has_issuer
 
-    def _expiry_warnings(self, issuer: IssuerKeys) -> list[str]:
+    def expiry_warnings(self, issuer: IssuerKeys) -> list[str]:
         """Name the members that get no jobs now that the cluster has this issuer."""
         if (host := self._membership.host) is None:
             return []

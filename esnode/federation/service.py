@@ -50,10 +50,10 @@ from esnode.federation.reports import own_summary, rack_reports, view_reports
 from esnode.model.documents.verdict import RackVerdict
 from esnode.power.node.controller import PowerController
 from esnode.power.node.view import (
-    _other_circuits_of,
-    _rack_verdict_of,
+    other_circuits_of,
     power_status_of,
     rack_power_of,
+    rack_verdict_of,
 )
 from esnode.power.report.fixed_racks import all_fixed_racks
 from esnode.power.report.status_rack import describe_domain
@@ -90,7 +90,7 @@ class NotInCluster(Exception):
         self.code = code
 
 
-def _refusal_code(reason: str) -> str:
+def refusal_code(reason: str) -> str:
     """Return the error code of a request about jobs that needs the node's peers, and has none."""
     return "starting" if reason in (_STARTING, _RESTARTING) else "no-cluster"
 
@@ -171,9 +171,9 @@ class ClusterService:
         """A member whose identity is still to be read must not say that it is in no cluster."""
         folder = node_folder(self._folder)
         if self.error_code == "no-cluster" and is_node(folder) and not has_left(folder):
-            self._set_error(_STARTING, code="starting")
+            self.set_error(_STARTING, code="starting")
 
-    async def _wait_for_start(self) -> None:
+    async def wait_for_start(self) -> None:
         """Wait briefly while the membership starts, so that a request gets its real answer."""
         with trio.move_on_after(_START_WAIT_SECONDS):
             while self.error_code == "starting":  # noqa: ASYNC110  # several tasks change it
@@ -185,13 +185,13 @@ class ClusterService:
         self._note_start()
         try:
             if not is_node(folder):
-                self._set_error(_NO_CLUSTER)
+                self.set_error(_NO_CLUSTER)
                 return float("inf")
             keys = await trio.to_thread.run_sync(load_node, folder)
             if has_left(folder):
-                user = lifecycle._left_by(folder)
+                user = lifecycle.left_by(folder)
                 request = "" if user is None else f" at the request of {user}"
-                self._set_error(
+                self.set_error(
                     f"this agent has left cluster {keys.authority.name}{request}; run `esnode "
                     "cluster join` to rejoin"
                 )
@@ -199,7 +199,7 @@ class ClusterService:
             await self._run_host(keys)
         except (BindError, StorageError, CredentialsError) as error:
             setting = "cluster_bind: " if isinstance(error, BindError) else ""
-            self._set_error(f"{setting}{error}", code=UNAVAILABLE, is_error=True)
+            self.set_error(f"{setting}{error}", code=UNAVAILABLE, is_error=True)
             return RETRY_SECONDS
         finally:
             is_removed = self.host is not None and self.host.withdrawn is not None
@@ -281,18 +281,20 @@ class ClusterService:
     def _on_host_stopped(self, host: "ClusterHost") -> None:
         if host.withdrawn is not None:
             line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
-            self._set_error(line, code="withdrawn", is_error=True)
+            self.set_error(line, code="withdrawn", is_error=True)
         else:
-            self._set_error(_RESTARTING, code="starting")
+            self.set_error(_RESTARTING, code="starting")
 
-    def _call_before_leaving(self, announce: Callable[[str], Awaitable[None]]) -> None:
+    def call_before_leaving(self, announce: Callable[[str], Awaitable[None]]) -> None:
+        """Set the function that tells the peers who made this node leave."""
         self._announce_leave = announce
 
     def explain_unusable(self, line: str) -> None:
         """Record that the agent cannot join a cluster because its state directory is unusable."""
-        self._set_error(f"state_dir: {line}; clustering is disabled")
+        self.set_error(f"state_dir: {line}; clustering is disabled")
 
-    def _set_error(self, line: str, *, code: str = "no-cluster", is_error: bool = False) -> None:
+    def set_error(self, line: str, *, code: str = "no-cluster", is_error: bool = False) -> None:
+        """Record why the node is in no cluster, and log a new error once."""
         if is_error and line != self.error:
             log.warning("cluster_unavailable", detail=line)
         self.error = line
@@ -393,7 +395,7 @@ class ClusterService:
         if is_paced(racks_count) and self._power is not None:
             status = power_status_of(self._power)
             domains = [describe_domain(status, key) for key in status.domain_configs]
-            domains += _other_circuits_of(self._power, status)
+            domains += other_circuits_of(self._power, status)
         rack = own_summary(host, state, self.rack_power, domains)
         # A *fixed* rack counts as a static load in a row or feed. Its summary is never held back.
         is_fixed = rack.rack in all_fixed_racks(host.peer.roster.log)
@@ -415,7 +417,7 @@ class ClusterService:
     @property
     def rack_verdict(self) -> RackVerdict | None:
         """The verdict on this node's rack, as in `/v1/power`; None if it knows no budget."""
-        return None if self._power is None else _rack_verdict_of(self._power)
+        return None if self._power is None else rack_verdict_of(self._power)
 
     async def answer_rack(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
         """Handle a request for the state of this rack's nodes.
@@ -499,7 +501,7 @@ class ClusterService:
         leaving = nullcontext() if self._power is None else self._power.leaving_cluster()
         async with self.changing, leaving:
             if host.keys.identity.name in host.view().shared_names:
-                lifecycle._allow_renaming(node_folder(self._folder))
+                lifecycle.allow_renaming(node_folder(self._folder))
             lifecycle.mark_left(node_folder(self._folder), by=by)
             if self._announce_leave is not None:
                 await self._announce_leave(by)

@@ -53,7 +53,7 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
         signature_checks_total=gossip.checks_total,
         operator_records=len(host.peer.roster.log.records),
         certificate_end_time_seconds=float(identity.window.end_unix_seconds),
-        is_expiry_enforced=cluster_service.renewer._is_expiry_enforced(),
+        is_expiry_enforced=cluster_service.renewer.is_expiry_enforced(),
         operator_key_end_times_seconds=tuple(
             ((name,), window.end_unix_seconds)
             for name, window in latest_keys(host.peer.roster.log.operators.values()).items()
@@ -62,7 +62,7 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
             (("equal",), gossip.views_equal_total),
             (("different",), gossip.views_different_total),
         ),
-        state_ages_seconds=_state_ages(host.rack_peers()),
+        state_ages_seconds=state_ages(host.rack_peers()),
         datagrams_total=_by_direction(host, "datagrams_total"),
         datagram_bytes_total=_by_direction(host, "bytes_total"),
         datagram_errors_total=_labelled(host.datagrams.errors_total),
@@ -85,7 +85,8 @@ def _members(counts: Counter[str]) -> tuple[Sample, ...]:
     return tuple(((state,), counts[state]) for state in states)
 
 
-def _state_ages(members: "Iterable[MemberView]") -> tuple[Sample, ...]:
+def state_ages(members: "Iterable[MemberView]") -> tuple[Sample, ...]:
+    """Return the age of each name's freshest gossiped state."""
     ages: dict[str, float | None] = {}
     for member in members:
         known = [

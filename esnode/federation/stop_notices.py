@@ -12,7 +12,7 @@ from esnode.federation.events import ClusterEvents
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 
 STOP_NOTICE_RPC = "agent-stopping/1"
-_LEAVE_NOTICE_RPC = "node-leaving/1"
+LEAVE_NOTICE_RPC = "node-leaving/1"
 """The request is the name of the user."""
 _USER_BYTES_MAX = 256
 _SECONDS_MAX = 0.5
@@ -37,10 +37,12 @@ class StopNotices:
             self._publish_stop()
         await self._notify_nearest(STOP_NOTICE_RPC, b"")
 
-    async def _announce_leave(self, user: str) -> None:
-        await self._notify_nearest(_LEAVE_NOTICE_RPC, user.encode(errors="replace"))
+    async def announce_leave(self, user: str) -> None:
+        """Tell the nearest peers which user made this node leave."""
+        await self._notify_nearest(LEAVE_NOTICE_RPC, user.encode(errors="replace"))
 
-    async def _answer_leave(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    async def answer_leave(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        """Record in the timeline who made a peer leave."""
         user = printable(request[:_USER_BYTES_MAX].decode(errors="replace"))
         reason = f"requested by {user}"
         self._events.add(

@@ -53,9 +53,9 @@ from esnode.federation.status.document import (
     ClusterSnapshot,
     RemoteView,
     ReportedNodeState,
-    _cluster_steps,
-    _rack_steps,
+    cluster_steps,
     disagreements,
+    rack_steps,
 )
 from esnode.federation.status.freezes import describe_freeze
 from esnode.federation.status.warnings import ClusterFaults
@@ -130,7 +130,7 @@ class ClusterView:
         snapshot = await self._read_cluster(detailed)
         snapshot = await self._tcp_probe.annotate(self._cluster.running(), snapshot)
         views = await self._ask_everybody() if is_everybody_asked else None
-        return await in_turns(_cluster_steps(snapshot, views))
+        return await in_turns(cluster_steps(snapshot, views))
 
     async def scrape_targets(self) -> list[ScrapeTarget]:
         """Return the members as Prometheus target groups, or raise `NotInCluster`."""
@@ -153,7 +153,7 @@ class ClusterView:
     async def rack_document(self, rack: str) -> RackDetail | None:
         """Return a rack's status; None if the rack is unknown. May raise `NotInCluster`."""
         snapshot = await self._read_cluster(only=RackId(rack))
-        return await in_turns(_rack_steps(snapshot, RackId(rack)))
+        return await in_turns(rack_steps(snapshot, RackId(rack)))
 
     async def power_document(self, rack: str) -> RackPowerStatus | None:
         """Return a rack's or other domain's power; None if unknown. May raise `NotInCluster`."""
@@ -275,7 +275,7 @@ class ClusterView:
                 is_discovering=host.peer.gossip.queries.is_discovering(host.now),
                 now_unix_seconds=now,
                 operators=tuple(host.peer.roster.log.operators.values()),
-                is_expiry_enforced=self._cluster.renewer._is_expiry_enforced(),
+                is_expiry_enforced=self._cluster.renewer.is_expiry_enforced(),
                 freezes=active_freezes(host.peer.roster.log),
             ),
             now_unix_seconds=now,

@@ -166,7 +166,7 @@ def summarize(view: JobView) -> JobSummary:
         "energy_joules": energy,
         "tokens": tokens,
         "tokens_per_joule": tokens / energy if tokens is not None and energy else None,
-        "training": None if view.training is None else _describe_steps(view.training),
+        "training": None if view.training is None else describe_steps(view.training),
         "resume_warning": _resume_warning(view),
         "output_bytes": None if status is None else status.output_bytes,
         "output_lost_bytes": None if status is None else status.output_lost_bytes,
@@ -187,7 +187,7 @@ def _decided_unix_seconds(job: Job) -> float | None:
     return min(filter(None, times), default=None)
 
 
-def _describe_steps(training: Training) -> TrainingProgress:
+def describe_steps(training: Training) -> TrainingProgress:
     """Return a job's `training` key."""
     return {
         "step": training.step,
@@ -248,7 +248,7 @@ def _memory_limit_warning(view: JobView) -> str | None:
     return f"memory is reserved, but not limited on this node: {view.why_no_memory_limit}"
 
 
-def _stop_loss(view: JobView) -> StopLoss | None:
+def stop_loss(view: JobView) -> StopLoss | None:
     """Return what a stop would cost a job; None unless the job runs."""
     job, status = view.job, view.seen
     if job.spec is None or not job.is_live:
@@ -270,7 +270,7 @@ def _stop_loss(view: JobView) -> StopLoss | None:
 
 def _verdict(view: JobView) -> ResumeVerdict:
     """Return how a running job would continue after a stop, once that can be told."""
-    loss = _stop_loss(view)
+    loss = stop_loss(view)
     if loss is None or view.seen is None or loss.is_too_early:
         return ResumeVerdict(None)
     return loss.verdict

@@ -20,10 +20,10 @@ import trio
 from cluster.base.durable import StorageError
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
-from esnode.base.user_directory import _UserNames
+from esnode.base.user_directory import UserNames
 from esnode.base.user_folders import check_user_files, files_deadline
 from esnode.jobs.dependencies import JobRefused, WorkloadDependencies
-from esnode.jobs.document import JobView, _stop_loss
+from esnode.jobs.document import JobView, stop_loss
 from esnode.jobs.inventory.current import Inventory
 from esnode.jobs.inventory.external import ExternalWorkloads
 from esnode.jobs.inventory.holders import users_of
@@ -127,12 +127,12 @@ class WorkloadManager:
         self.tasks = Tasks()
         """Tasks of the legacy orchestrator API."""
         self.terminals = TerminalContacts()
-        self.user_names = _UserNames()
+        self.user_names = UserNames()
         self.started = trio.Event()
         """Set once the journal is loaded and running jobs are adopted."""
         self._nursery: trio.Nursery | None = None
         self._woken = trio.Event()
-        self._scheduling = trio.Lock()
+        self.scheduling = trio.Lock()
         """Held from a pass's decisions until its starts are persisted."""
         self._pass_finished = trio.Event()
         self._has_queue_changed = False
@@ -241,7 +241,7 @@ class WorkloadManager:
                     await self._enforce_time_limits()
                     await self._cancel_abandoned()
                     await self._look_up_gpu_users()
-                    async with self._scheduling:
+                    async with self.scheduling:
                         await self._decide()
                 except Exception as fault:  # keep monitoring running jobs
                     log.exception("jobs_not_placed")
@@ -372,7 +372,7 @@ class WorkloadManager:
             time_left_seconds=self._time_left_seconds(job),
         )
 
-    def _used_seconds(self, job: Job) -> float:
+    def used_seconds(self, job: Job) -> float:
         """Return the run time that counts towards the job's limit."""
         runner = self.runners.get(job.id) if job.is_live else None
         return job.limit_used_seconds + (runner.run_seconds if runner else 0.0)
@@ -382,7 +382,7 @@ class WorkloadManager:
             job.spec and job.spec.time_limit_seconds and job.phase in (*OWNED_PHASES, Phase.HANDED)
         ):
             return None
-        return max(0, round(job.spec.time_limit_seconds - self._used_seconds(job)))
+        return max(0, round(job.spec.time_limit_seconds - self.used_seconds(job)))
 
     def _gpu_problem(self, job: Job) -> str:
         snapshot = self.snapshot
@@ -485,7 +485,7 @@ class WorkloadManager:
         decision: str = "",
     ) -> Job:
         """Request a stop; a queued job ends immediately. Raises `JobRefused`."""
-        await self._check_usable()
+        await self.check_usable()
         request = StopRequest(
             purpose=purpose,
             by=by,
@@ -512,7 +512,7 @@ class WorkloadManager:
             raise JobRefused(str(contradicted)) from None
         return self._announce_stop(job_id)
 
-    async def _cancel_all(
+    async def cancel_all(
         self, select: Callable[[], Sequence[JobId]], *, by: str, reason: str
     ) -> list[JobId]:
         """Cancel jobs in one write, so that none takes the GPUs of another. Raises `JobRefused`."""
@@ -528,7 +528,7 @@ class WorkloadManager:
         self, select: Callable[[], Sequence[JobId]], record_of: Callable[[Job], AnyRecord]
     ) -> list[JobId]:
         """Persist a record for each selected job that accepts it, and return those jobs."""
-        await self._check_usable()
+        await self.check_usable()
         records: list[AnyRecord] = []
 
         def make_records() -> list[AnyRecord]:
@@ -579,7 +579,7 @@ class WorkloadManager:
 
     async def set_priority(self, job_id: JobId, priority: int) -> Job:
         """Change a queued job's priority; persisted when this returns. Raises `JobRefused`."""
-        await self._check_usable()
+        await self.check_usable()
         try:
             await self.deps.journal.add_made(
                 lambda: [self._priority_record(self.find(job_id), priority)]
@@ -589,7 +589,8 @@ class WorkloadManager:
         self._has_queue_changed = True
         return self.find(job_id)
 
-    async def _set_priorities(self, job_ids: Sequence[JobId], priority: int) -> list[JobId]:
+    async def set_priorities(self, job_ids: Sequence[JobId], priority: int) -> list[JobId]:
+        """Change the priority of several jobs, and return those that changed."""
         return await self._change_all(
             lambda: job_ids, lambda job: self._priority_record(job, priority)
         )
@@ -598,7 +599,7 @@ class WorkloadManager:
         if job.phase is not Phase.QUEUED:
             name = f"Job {job.name} ({job.id})"
             raise JobRefused(f"{name} is {job.phase}. Only a queued job's priority can change.")
-        self._check_not_moving(job)
+        self.check_not_moving(job)
         limits = self.deps.limits_of(job.owner)
         if reason := why_priority_refused(priority, user_of(job.owner), limits):
             raise JobRefused(reason)
@@ -606,7 +607,7 @@ class WorkloadManager:
             job=job.id, epoch=job.came_epoch, at_unix_seconds=self.unix_now(), priority=priority
         )
 
-    def _check_not_moving(self, job: Job) -> None:
+    def check_not_moving(self, job: Job) -> None:
         """Refuse a change to a spec that another node may already have."""
         is_arriving = job.from_node and not job.is_settled
         if is_arriving or self.deps.is_migrating(job):
@@ -614,14 +615,15 @@ class WorkloadManager:
                 f"Job {job.name} ({job.id}) is moving between nodes. Try again in a moment."
             )
 
-    async def _check_usable(self) -> None:
+    async def check_usable(self) -> None:
+        """Wait briefly for the start, and raise `JobRefused` if jobs cannot be changed."""
         with trio.move_on_after(2 * DECIDE_SECONDS):  # the agent may still be starting
             await self.started.wait()
         if self.error:
             raise JobRefused(f"jobs cannot be submitted or changed: {self.error}")
 
     async def _check_open(self) -> None:
-        await self._check_usable()
+        await self.check_usable()
         if self.why_closed:
             raise JobRefused(
                 f"job not accepted: {self.why_closed}. Use another node, or retry after the reboot."
@@ -633,7 +635,7 @@ class WorkloadManager:
             runner = self.runners.get(job.id)
             if not limit or runner is None or runner.has_exited:
                 continue
-            if self._used_seconds(job) >= limit:
+            if self.used_seconds(job) >= limit:
                 reason = time_limit_reason(limit)
                 with suppress(JobRefused):  # the next pass retries
                     await self.stop(job.id, StopPurpose.END, by="esnode", reason=reason)
@@ -712,12 +714,12 @@ class WorkloadManager:
         job = self.job_table.get(job_id)
         if runner is None or job is None:
             return None
-        loss = _stop_loss(JobView(job=job, seen=runner.seen))
+        loss = stop_loss(JobView(job=job, seen=runner.seen))
         return None if loss and loss.starts_over else runner.saved_unix_seconds
 
     def stop_loss(self, job: Job) -> StopLoss | None:
         """Return what a stop would cost a job; None unless the job runs."""
-        return _stop_loss(self._view(job)) if job.is_live else None
+        return stop_loss(self._view(job)) if job.is_live else None
 
     def unsaved_seconds(self, job: Job) -> float:
         """Return the run time that stopping the job now would lose, as far as evidence shows."""

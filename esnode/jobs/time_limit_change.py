@@ -26,10 +26,10 @@ async def change_time_limit(
     work: WorkloadManager, job_id: JobId, seconds: float, *, is_added: bool
 ) -> None:
     """Set or extend a limit; persisted when this returns. 0 sets none. Raises `JobRefused`."""
-    await work._check_usable()
+    await work.check_usable()
     waiting = await work.deps.peer_groups() if work.find(job_id).is_live else ()
     # Otherwise a pass could backfill the job by its old limit, and start it with the new one.
-    async with work._scheduling:
+    async with work.scheduling:
         job = work.find(job_id)
         if job.spec is None or job.phase not in (Phase.QUEUED, Phase.RUNNING):
             raise JobRefused(
@@ -42,7 +42,7 @@ async def change_time_limit(
         is_longer = (spec.time_limit_seconds or math.inf) > (old_seconds or math.inf)
         if is_longer:
             _check_extension(work, job, spec, waiting)
-        elif 0 < spec.time_limit_seconds <= (used_seconds := work._used_seconds(job)):
+        elif 0 < spec.time_limit_seconds <= (used_seconds := work.used_seconds(job)):
             raise JobRefused(
                 f"Job {job.name} has already run for {time_limit_text(used_seconds)}, so that "
                 "limit would stop it. To add time, write it with a plus sign, as in +2h."
@@ -67,7 +67,7 @@ def _check_extension(
             raise JobRefused(f"Job {job.name} is about to start. Try again in a moment.")
     elif passed := work.deps.first_passed(job, waiting):
         needed_at, holder = passed
-        longest = work._used_seconds(job) + needed_at - work.unix_now() - stopping_seconds(spec)
+        longest = work.used_seconds(job) + needed_at - work.unix_now() - stopping_seconds(spec)
         if not 0 < seconds <= longest:
             assert job.spec is not None
             longest = max(longest // 60 * 60, job.spec.time_limit_seconds)
@@ -82,7 +82,7 @@ async def _persist(work: WorkloadManager, job: Job, spec: JobSpec, *, is_longer:
     folder = work.folder_of(job.id)
 
     def make_records() -> list[TimeLimitChanged]:
-        work._check_not_moving(work.find(job.id))
+        work.check_not_moving(work.find(job.id))
         record = TimeLimitChanged(
             job=job.id,
             epoch=job.came_epoch,
@@ -91,7 +91,7 @@ async def _persist(work: WorkloadManager, job: Job, spec: JobSpec, *, is_longer:
         )
         return [record]
 
-    work._check_not_moving(job)
+    work.check_not_moving(job)
     if job.is_live and is_longer:
         if await trio.to_thread.run_sync(has_older_supervisor, folder, job):
             raise JobRefused(

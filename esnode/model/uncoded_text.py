@@ -51,12 +51,12 @@ _CAUSES = {
 }
 
 
-def _is_spec_rejection(reason: str) -> bool:
+def is_spec_rejection(reason: str) -> bool:
     """Whether a destination refused a job because it could not parse the spec."""
     return reason.startswith("the destination rejects the job spec")
 
 
-def _rejects_field(code: str, message: str, path: str) -> bool:
+def rejects_field(code: str, message: str, path: str) -> bool:
     """Whether an agent refused a submission for an unknown field, or for the field at `path`."""
     return code == "bad-spec" and ("unknown field" in message or f"{path}:" in message)
 
@@ -140,12 +140,12 @@ _REST_ALLOCATED = re.compile(
 )
 
 
-def _is_busy_refusal(refusal: str) -> bool:
+def is_busy_refusal(refusal: str) -> bool:
     """Return whether a node refuses a job only because other jobs hold too many of its GPUs."""
     return _REST_ALLOCATED.fullmatch(refusal) is not None
 
 
-def _allocated_gpu_count(refusal: str) -> int | None:
+def allocated_gpu_count(refusal: str) -> int | None:
     """Return a node's number of GPUs, if it refuses a job only because all are allocated.
 
     Agents of every version send a refusal to their peers as text.
@@ -154,9 +154,9 @@ def _allocated_gpu_count(refusal: str) -> int | None:
     return int(found[1]) if found else None
 
 
-_BACKUP_PENDING = "no peer has confirmed the backup yet"
+BACKUP_PENDING = "no peer has confirmed the backup yet"
 
 
-def _is_backup_pending(unprotected_reason: str | None) -> bool:
+def is_backup_pending(unprotected_reason: str | None) -> bool:
     """Whether a job's first backup is merely on its way. No release has a field for that."""
-    return unprotected_reason == _BACKUP_PENDING
+    return unprotected_reason == BACKUP_PENDING

@@ -69,7 +69,7 @@ _POWER = "Run `esnode power status --rack {rack}`."
 _DRAIN = "`esnode cluster drain {node}`"
 _DOMAIN = "`esnode power status {node}` shows each node and the cause."
 """The alert of a row or another power domain has the domain's ID as its node."""
-_NEXT_STEPS = {
+NEXT_STEPS = {
     "rack-over-budget": (
         "Drain or power off the nodes that ignore their caps; `esnode power status --rack {rack}` "
         "shows each node's draw."
@@ -195,7 +195,7 @@ def read_alerts(status: ClusterStatus, socket: AgentEndpoint | None) -> dict[str
                 _read_conditions(socket, node)
 
         with ThreadPoolExecutor(_THREADS) as pool:
-            list(pool.map(read, filter(_is_abridged, status["nodes"])))
+            list(pool.map(read, filter(is_abridged, status["nodes"])))
     return {
         "schema": "esnode.cluster_alerts/1",
         "alerts": list_alerts(status),
@@ -208,7 +208,7 @@ def _is_incomplete(node: MemberStatus) -> bool:
     return is_live and (node.get("conditions") is None or bool(node["omitted_condition_count"]))
 
 
-def _is_abridged(node: MemberStatus) -> bool:
+def is_abridged(node: MemberStatus) -> bool:
     """Whether gossip had no room for one of a live node's conditions or messages."""
     if node["is_asked"] or node["state"] not in RESPONDING_STATES:
         return False
@@ -261,8 +261,8 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
             severity = warning["severity"]
             text = warning["text"]
             age = warning["since_seconds"]
-            alerts.append(_alert(severity, code, node, rack, "", text, age))
-    alerts.sort(key=_importance)
+            alerts.append(make_alert(severity, code, node, rack, "", text, age))
+    alerts.sort(key=importance)
     unique: dict[object, Alert] = {}
     for alert in alerts:
         # A rack's alert is listed once, although its nodes may word it differently. The exception
@@ -283,12 +283,12 @@ def standalone_alerts(
         since = condition.get("since_unix_seconds")
         code = warning_code_of(condition["kind"])
         age = None if since is None else max(0.0, now - since)
-        alert = _alert(
+        alert = make_alert(
             condition["severity"], code, name, None, condition["subject"], condition["text"], age
         )
         alert["next_step"] = _STANDALONE_STEPS.get(code, alert["next_step"])
         alerts.append(_with_ignore_line(alert, condition))
-    return sorted(_without_implied(alerts), key=_importance)
+    return sorted(_without_implied(alerts), key=importance)
 
 
 def _without_implied(alerts: list[Alert]) -> list[Alert]:
@@ -310,7 +310,7 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
         kind = condition["kind"]
         since = condition["since_unix_seconds"]
         if kind not in _COVERED_KINDS and condition["flag"] != OBSERVING_FLAG:
-            alert = _alert(
+            alert = make_alert(
                 condition["severity"],
                 warning_code_of(kind),
                 None if kind in _RACK_KINDS else node["name"],
@@ -332,7 +332,7 @@ def _with_ignore_line(alert: Alert, condition: ConditionDocument) -> Alert:
     return alert
 
 
-def _alert(
+def make_alert(
     severity: str,
     code: str,
     node: str | None,
@@ -341,7 +341,8 @@ def _alert(
     message: str,
     age_seconds: float | None,
 ) -> Alert:
-    step = _NEXT_STEPS.get(code)
+    """Build an alert's document, with the next step for its code."""
+    step = NEXT_STEPS.get(code)
     return {
         "severity": severity,
         "code": code,
@@ -354,7 +355,7 @@ def _alert(
     }
 
 
-def _importance(alert: Alert) -> tuple[int, int, bool, str, float]:
+def importance(alert: Alert) -> tuple[int, int, bool, str, float]:
     """Sort key: by severity, then overloads first, racks before nodes, and oldest first."""
     rank = _SEVERITIES.index(alert["severity"]) if alert["severity"] in _SEVERITIES else 1
     overload = len(_OVERLOAD_CODES)

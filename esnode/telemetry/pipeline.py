@@ -19,7 +19,7 @@ from esnode.telemetry.degradation import Thresholds, diagnose
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
 from esnode.telemetry.derive.app import AppDeriver
 from esnode.telemetry.derive.clock import ClockDeriver
-from esnode.telemetry.derive.gpu import GpuDeriver, _estimated_draw_watts, total_draw_watts
+from esnode.telemetry.derive.gpu import GpuDeriver, estimated_draw_watts, total_draw_watts
 from esnode.telemetry.derive.host import HostDeriver
 from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from esnode.telemetry.derive.work import CgroupDeriver
@@ -118,7 +118,7 @@ class TelemetryPipeline:
             envelope_watts=settings.envelope_watts,
             now=now,
             meter_efficiency=settings.meter_efficiency,
-            estimated_gpu_watts=_estimated_draw_watts(reading, gpus, now=now),
+            estimated_gpu_watts=estimated_draw_watts(reading, gpus, now=now),
         )
         app = self._app.derive(
             reading,

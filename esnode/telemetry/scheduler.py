@@ -155,7 +155,8 @@ class CollectorScheduler:
         self._on_round: Callable[[], None] = lambda: None
         """Called when a round has ended."""
 
-    def _call_after_rounds(self, callback: Callable[[], None]) -> None:
+    def call_after_rounds(self, callback: Callable[[], None]) -> None:
+        """Set the function that is called after each round of readings."""
         self._on_round = callback
 
     async def run(self, plan: CollectionPlan) -> None:
@@ -287,7 +288,7 @@ class CollectorScheduler:
         self._on_round()
 
     @property
-    def _is_reading(self) -> bool:
+    def is_reading(self) -> bool:
         """Whether a read is in flight. It may end, or pass its deadline, between two rounds."""
         return any(source.worker.is_waiting for source in self._sources.values())
 

@@ -133,7 +133,7 @@ def possible_draws(
 
     for rack in circuits.cabling.nodes:
         for slot in config.slots if (config := life.config(rack)) else ():
-            is_installed = (rack, slot.name) in life.expected._installed
+            is_installed = (rack, slot.name) in life.expected.installed
             if slot.name == SWITCH or (slot.name == PUMP and is_installed):
                 watts[f"{rack}/{slot.name}"] = slot.floor_watts
             # The name of a lost server can stand for the reserved slot.

@@ -11,8 +11,8 @@ from simulations.life.cabling import CONTINUOUS_RATIO, STYLES, Cabling
 from simulations.life.circuits import Circuits
 from simulations.life.cluster import SPARE, Cluster, Skip
 from simulations.life.invariants import MARGIN_RATIO
-from simulations.life.operations import _FLOOR_WATTS_PER_GPU, NODES, operation, rack_watts
-from simulations.life.operator_operations import _budgeted, second_operator, toggle_slot
+from simulations.life.operations import FLOOR_WATTS_PER_GPU, NODES, operation, rack_watts
+from simulations.life.operator_operations import budgeted_server, second_operator, toggle_slot
 from simulations.life.server import Server
 
 _NODE_WATTS_PER_GPU = 650
@@ -52,7 +52,7 @@ def sized_cabling(
     if not life.is_current(life.running(node)):
         raise Skip
     if busway != "none":
-        site_operations._add_second_rack(life)
+        site_operations.add_second_rack(life)
     members = [*life.servers.values(), *filter(life.has_slot, life.destroyed.values())]
     nodes = {
         rack: tuple(server.name for server in members if server.rack == rack)
@@ -63,7 +63,7 @@ def sized_cabling(
     # Most variants have room for the spare server, and list it before it exists.
     if variant < 3 and "r01" in nodes and SPARE not in (*life.servers, *life.destroyed):
         nodes["r01"] += (SPARE,)
-        watts[f"r01/{SPARE}"] = round(_FLOOR_WATTS_PER_GPU * gpus_count / (1 - MARGIN_RATIO))
+        watts[f"r01/{SPARE}"] = round(FLOOR_WATTS_PER_GPU * gpus_count / (1 - MARGIN_RATIO))
     cabling = Cabling(
         style=STYLES[style], variant=variant, busway=busway, nodes=nodes, is_strict=mode == "strict"
     )
@@ -105,11 +105,11 @@ def apply_cabling(life: Cluster, node: str, change: str) -> None:
 @operation("cabling", 2, node=NODES)
 def reserve_slot(life: Cluster, node: str) -> None:
     """Reserve a slot for the spare server, which may then be plugged in, or remove that slot."""
-    server = _budgeted(life, node)
+    server = budgeted_server(life, node)
     spare = life.servers.get(SPARE) or life.destroyed.get(SPARE)
     if server.rack != "r01" or (spare and life.has_slot(spare)):
         raise Skip
-    floor_watts = _FLOOR_WATTS_PER_GPU * len(server.hardware.gpus)
+    floor_watts = FLOOR_WATTS_PER_GPU * len(server.hardware.gpus)
     toggle_slot(life, server, SPARE_SLOT, f"--floor {floor_watts}W")
 
 
@@ -135,7 +135,7 @@ def _press_ctrl_c() -> None:
 
 def _change_count(life: Cluster) -> int:
     """Count the records that can change a budget, unlike the one that registers the key."""
-    statements = (signed.record.statement for signed in life._records.values())
+    statements = (signed.record.statement for signed in life.records.values())
     return sum(isinstance(statement, OpaqueCommand) for statement in statements)
 
 
@@ -147,7 +147,7 @@ def apply_file(life: Cluster, node: str, cabling: Cabling, after_records: int = 
     expected = life.expected
     command = f"power site apply {life.site_file} --yes --prune --undo-cuts --wait {_WAIT_SECONDS}s"
     life.site_file.write_text(cabling.site_text())
-    life._record_cabling(has_cabling=True)
+    life.record_cabling(has_cabling=True)
     before = expected.phases
     # Budgets may rise meanwhile, but only if the earlier ones were still protecting the breakers.
     expected.phases = [
@@ -166,7 +166,7 @@ def apply_file(life: Cluster, node: str, cabling: Cabling, after_records: int = 
 
     if outcome.exit_code == 0:
         _note_success(life, _circuits_of(cabling))
-        site_operations._check_applied(life, node, outcome)
+        site_operations.check_applied(life, node, outcome)
     elif _change_count(life) == change_count:
         expected.phases = before
     else:
@@ -208,10 +208,10 @@ def why_cabling_remains(life: Cluster) -> str:
     why = "a node lacks records"
     with suppress(Skip):
         node = next(iter(life.servers))
-        outcome = site_operations._apply(life, node, _WAIT_SECONDS)
+        outcome = site_operations.apply(life, node, _WAIT_SECONDS)
         why = outcome.error
-        site_operations._cancel_pending_changes(life, node, outcome)
+        site_operations.cancel_pending_changes(life, node, outcome)
     if any(life.rack(circuit) for circuit in life.circuits):
         return f"the cabling cannot be removed: {why}"
-    life._record_cabling(has_cabling=False)
+    life.record_cabling(has_cabling=False)
     return ""

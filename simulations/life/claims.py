@@ -16,7 +16,7 @@ _BREACH_SECONDS = 8
 _METER_RATIO = 1.03
 
 
-def _possible_watts(life: Cluster, rack: str) -> float:
+def possible_watts(life: Cluster, rack: str) -> float:
     """Return the most that the servers with a slot can draw under their GPU limits."""
     holders = [server for server in life.rack(rack) if server.is_powered and life.has_slot(server)]
     return wall_watts(limit_watts(gpu) for server in holders for gpu in server.hardware.gpus)
@@ -26,7 +26,7 @@ def check_budget_applied(life: Cluster, rack: str, outcome: Outcome) -> None:
     """If `budget set` ends its wait with 0 outside shadow mode, the limits fit the new budget."""
     if outcome.exit_code or any(server.is_observing for server in life.rack(rack)):
         return
-    watts = _possible_watts(life, rack)
+    watts = possible_watts(life, rack)
     if watts > (allowed := life.expected.budget(rack).caps_watts):
         life.fail(
             "true-exit",
@@ -66,12 +66,12 @@ def check_limit_accepted(life: Cluster, outcome: Outcome) -> None:
 def check_limit_met(life: Cluster, rack: str, watts: int, outcome: Outcome) -> None:
     """Once `limit add` has waited with success, the GPU limits stay within the limit."""
     if outcome.exit_code == 0 and life.wait_for(
-        lambda: _possible_watts(life, rack) > watts, seconds=_BREACH_SECONDS
+        lambda: possible_watts(life, rack) > watts, seconds=_BREACH_SECONDS
     ):
         life.fail(
             "true-met",
             f"limit add succeeds, but {rack} may then draw "
-            f"{_possible_watts(life, rack):.0f} W of {watts} W",
+            f"{possible_watts(life, rack):.0f} W of {watts} W",
         )
 
 
@@ -103,7 +103,7 @@ def check_report(life: Cluster, outcome: Outcome) -> None:
             continue  # the others may not know it
         joules = rows.get(name, 0) * _JOULES_PER_KILOWATT_HOUR
         true_joules = server.hardware.joules if server.is_powered else server.recorded_joules
-        earlier_joules = life._earlier_joules.get(name, 0.0)
+        earlier_joules = life.earlier_joules.get(name, 0.0)
         true_joules = max(0.0, true_joules - earlier_joules)
         is_from_earlier = earlier_joules > 0 and true_joules == 0
         lag_joules = _UNREAD_SECONDS * MODEL.limit_max_watts * len(server.hardware.gpus)

@@ -97,19 +97,19 @@ class Cluster:
         self.wiring_file = folder / "wiring.toml"
         self.wiring_keys = ""
         """The phases that the operator last stated."""
-        self._has_cabling = False
+        self.has_cabling = False
         """Whether any site file has stated breakers, which the ending must remove."""
-        self._fallback_exceeded_seconds: dict[str, float] = {}
+        self.fallback_exceeded_seconds: dict[str, float] = {}
         """When each rack last drew more than a fallback that had long begun."""
-        self._raise_due_seconds = 0.0
+        self.raise_due_seconds = 0.0
         """When an agent must have undone the latest raise of another program."""
-        self._earlier_joules: dict[str, float] = {}
+        self.earlier_joules: dict[str, float] = {}
         """What each server used before years passed, and so before a report's period."""
-        self._lost_ledgers: set[str] = set()
+        self.lost_ledgers: set[str] = set()
         """The servers that have ever lost a ledger."""
-        self._lower_bound_checks: list[str] = []
+        self.lower_bound_checks: list[str] = []
         self._signing: Server | None = None
-        self._records = dict[bytes, SignedRecord]()
+        self.records = dict[bytes, SignedRecord]()
         """Of every branch. Removing a key voids none of them."""
         self._last_log: object = None
         self.command = ""
@@ -194,12 +194,13 @@ class Cluster:
         """Note that the nodes may be out of touch now, and for this much longer."""
         self.calm_since_seconds = max(self.calm_since_seconds, self.now + seconds)
 
-    def _record_cabling(self, *, has_cabling: bool) -> None:
-        self._has_cabling = has_cabling
+    def record_cabling(self, *, has_cabling: bool) -> None:
+        """Record whether the site file states the cords."""
+        self.has_cabling = has_cabling
 
-    def _allow_raise(self, seconds: float) -> None:
+    def allow_raise(self, seconds: float) -> None:
         """Give the agents this long to undo another program's raise."""
-        self._raise_due_seconds = self.now + seconds
+        self.raise_due_seconds = self.now + seconds
 
     def server(self, name: str) -> Server:
         """Return a member, or skip the operation."""
@@ -258,9 +259,9 @@ class Cluster:
         """Return a rack's slots and margin, as the operator signed them."""
         return self._configs.get(domain_id_of(rack))
 
-    def _lacks_a_ledger(self, server: Server) -> bool:
+    def lacks_a_ledger(self, server: Server) -> bool:
         """Whether a running agent has lost a ledger, and so can confirm no budget."""
-        if server.agent is None or server.name not in self._lost_ledgers:
+        if server.agent is None or server.name not in self.lost_ledgers:
             return False
         power = server.agent.power
         return bool(power.error or (power.governor and power.governor.power.quarantined))
@@ -273,7 +274,7 @@ class Cluster:
     def is_current(self, server: Server) -> bool:
         """Whether an agent has the whole operator log, so that signing there causes no fork."""
         member = server.member
-        return member is not None and self._records.keys() <= _log_hashes(server)
+        return member is not None and self.records.keys() <= _log_hashes(server)
 
     def key_folder(self, key: str) -> Path:
         """Return where an operator key is stored."""
@@ -318,11 +319,11 @@ class Cluster:
         if not server or not member or (log := member.peer.roster.log) is self._last_log:
             return
         self._last_log = log
-        if self._records.keys() >= _log_hashes(server):
+        if self.records.keys() >= _log_hashes(server):
             return
-        self._records |= {signed.hash: signed for signed in log.records}
+        self.records |= {signed.hash: signed for signed in log.records}
         before = self._configs
-        self._configs = dict(read_domain_configs(merge_records(self._records.values())))
+        self._configs = dict(read_domain_configs(merge_records(self.records.values())))
         self._note_budgets(domain_configs_of(log, include_removed=True))  # of this branch alone
         self._note_budgets(self._configs)
         for domain_id, config in self._configs.items():

@@ -50,13 +50,13 @@ def second_writer(life: Cluster, node: str, raises: int) -> None:
         raise Skip
     for _ in range(raises):
         life.disturb()
-        life._allow_raise(_UNDO_SECONDS)
+        life.allow_raise(_UNDO_SECONDS)
         for gpu in hardware.gpus:
             hardware.apply(LimitSet(gpu=gpu.uuid, watts=hardware.original_watts(gpu)))
         wait(life, _RAISE_PERIOD_SECONDS)
     if not life.wait_for(lambda: gate.is_open, seconds=_RAISE_PERIOD_SECONDS):
         life.fail("gate", f"{node} starts no work after a second writer: {gate.reason}")
-    if writer.devices._is_any_contested:
+    if writer.devices.is_any_contested:
         operations.restart(life, node, "kill")  # the alarm would outlast the life
 
 

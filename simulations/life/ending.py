@@ -49,7 +49,7 @@ def end_life(life: Cluster) -> None:
     life.loop.start(lambda: _finish_jobs(life))
     _end_faults(life)
     _end_claims(life)
-    if life._has_cabling:
+    if life.has_cabling:
         drill_second_feed(life)
         _end_site(life)
     if life.wiring_keys:
@@ -164,7 +164,7 @@ def _end_site(life: Cluster) -> None:
         operations.load(life, server.name, 1.0)
         _expect(life, "trading", partial(why_not_traded, server), _RELEASE_SECONDS)
         operations.load(life, server.name, 0.0)
-    if life._has_cabling:
+    if life.has_cabling:
         _expect(life, "operator-log", partial(why_cabling_remains, life), 3 * _CONVERGE_SECONDS)
     _expect(life, "operator-log", lambda: why_site_remains(life), _CONVERGE_SECONDS)
 
@@ -201,7 +201,7 @@ def _repair_site(life: Cluster) -> None:
     """Finish the interrupted resets, and run those that the alerts ask for after a loss."""
     expected = life.expected
     for _ in range(_RESETS_MAX):
-        is_nested = life.domains or life.circuits or life._has_cabling
+        is_nested = life.domains or life.circuits or life.has_cabling
         if not is_nested or not (expected.needs_reset or expected.has_lost_ledger):
             return
         operations.wait(life, 10)

@@ -90,7 +90,7 @@ class Expectations:
     limits: list[Limit] = field(default_factory=list)
     phases: list[Circuits] = field(default_factory=list)
     """From a `site apply` that states them until the next command that may change the wiring."""
-    _installed: set[tuple[str, str]] = field(default_factory=set)
+    installed: set[tuple[str, str]] = field(default_factory=set)
     """The rack and slot of each load that a `power slot add` has made room for."""
     fallback_seconds: dict[str, float] = field(default_factory=dict)
     """By rack: when its fallback last changed."""

@@ -29,7 +29,7 @@ from esnode.jobs.process.adapters import AdapterFailed, AttemptStatus, JobAlloca
 from simulations.power.defects import Defects
 
 MODEL = PARTS["h100"]
-_CHECKPOINT_FOLDER = "ck"
+CHECKPOINT_FOLDER = "ck"
 _SAVE_SECONDS = 1.5
 _HEARTBEAT_SECONDS = 30
 """A supervisor persists its job's run time this often."""
@@ -39,7 +39,7 @@ _PIDS = count(5_000_000)
 """Above the kernel's highest PID, so that no real process can be signalled."""
 
 
-def _label_of(job: Job) -> str:
+def label_of(job: Job) -> str:
     """Return a job's key in the expectations: its name, or for `true LABEL` that label."""
     return job.spec.command[1] if job.spec and len(job.spec.command) > 1 else job.name
 
@@ -254,15 +254,15 @@ class HardwareAccess:
         if self.is_killed or self.why_not_dead(job):
             raise AdapterFailed("a previous attempt still runs")
         process = Process(
-            name=_label_of(job),
+            name=label_of(job),
             epoch=job.epoch,
             attempt=job.attempt,
             gpus=given.gpus,
             pid=next(_PIDS),
             started_seconds=self._hardware.now(),
         )
-        if self.folder_of and job.spec and job.spec.checkpoint_path == _CHECKPOINT_FOLDER:
-            process.checkpoint = self.folder_of(job.id) / "work" / _CHECKPOINT_FOLDER / "state"
+        if self.folder_of and job.spec and job.spec.checkpoint_path == CHECKPOINT_FOLDER:
+            process.checkpoint = self.folder_of(job.id) / "work" / CHECKPOINT_FOLDER / "state"
             process.checkpoint.parent.mkdir(parents=True, exist_ok=True)
         self._hardware.on_start(process)
         self._hardware.processes[job.id] = process

@@ -31,7 +31,7 @@ def ignore_fault(life: Cluster, node: str, fault: str) -> None:
     def is_listed() -> bool:
         return any(condition.subject == entry for condition in monitor.conditions)
 
-    _reload(agent, entry)
+    reload_entries(agent, entry)
     wait(life, 2)
     life.disturb(seconds=_NOTICE_SECONDS)
     hardware.apply(FaultInjected(gpu=gpu, kind=fault))
@@ -42,7 +42,7 @@ def ignore_fault(life: Cluster, node: str, fault: str) -> None:
         life.fail("ignored-conditions", f"{node} still acts on {entry}")
     hardware.apply(FaultInjected(gpu=gpu, kind=CLEAR))
     life.wait_for(lambda: not is_listed(), seconds=_NOTICE_SECONDS)
-    _reload(agent, "")
+    reload_entries(agent, "")
 
 
 @cache
@@ -51,7 +51,7 @@ def _keep_log_silent() -> None:
     patch("esnode.agent.node:log_setup", SimpleNamespace(configure=lambda *_, **__: None))
 
 
-def _reload(agent: Agent, entries: str) -> None:
+def reload_entries(agent: Agent, entries: str) -> None:
     """Change the setting as an edit of the file and SIGHUP do."""
     _keep_log_silent()
     flags = agent.server.settings() | {"ignore_conditions": entries}

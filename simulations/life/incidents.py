@@ -16,7 +16,7 @@ from simulations.life.invariants import SPREAD_SECONDS, static_limit_watts
 from simulations.life.job_operations import shut_down
 from simulations.life.lower_bound import is_exempt, learned_watts, saturate
 from simulations.life.maintenance_operations import drain, undrain
-from simulations.life.operations import _JOBS, NODES, load, operation, rack_watts, wait
+from simulations.life.operations import JOBS, NODES, load, operation, rack_watts, wait
 from simulations.life.operator_operations import forked
 from simulations.life.server import Server
 
@@ -286,7 +286,7 @@ def handover(life: Cluster, node: str) -> None:
     life.expected.lifted_site_limits.remove(node)
 
 
-@operation("jobs", 1, job=_JOBS, to=NODES, lost=("request", "response"))
+@operation("jobs", 1, job=JOBS, to=NODES, lost=("request", "response"))
 def crash_migration(life: Cluster, job: str, to: str, lost: str) -> None:
     """Migrate a job, lose a message of its commit, and kill the source's agent."""
     source, _ = life.process(job)

@@ -29,7 +29,7 @@ _GRADE_SECONDS = 8.0
 """A grade may lag behind the hardware for this long."""
 _CUT_SECONDS = 4.0
 _MINUTE_SECONDS = 60
-_CONFIGURED_EFFICIENCY_RATIO = 0.92
+CONFIGURED_EFFICIENCY_RATIO = 0.92
 
 
 def static_limit_watts(cluster: Cluster, server: Server, above_floor_watts: float) -> float:
@@ -37,7 +37,7 @@ def static_limit_watts(cluster: Cluster, server: Server, above_floor_watts: floa
     slots = config.slots if (config := cluster.config(server.rack)) else ()
     floor_watts = sum(slot.floor_watts for slot in slots if slot.node_id == server.node_id)
     cap_watts = above_floor_watts + floor_watts
-    return cap_watts * _CONFIGURED_EFFICIENCY_RATIO / len(server.hardware.gpus) - REST_WATTS_PER_GPU
+    return cap_watts * CONFIGURED_EFFICIENCY_RATIO / len(server.hardware.gpus) - REST_WATTS_PER_GPU
 
 
 class Invariants:
@@ -104,7 +104,7 @@ class Invariants:
                 for server in powered:
                     self._expected.informed_seconds[server.name] = cluster.now - SPREAD_SECONDS
                 is_whole = len(powered) == len(cluster.servers) and not cluster.unrecovered
-                if is_whole and not any(map(cluster._lacks_a_ledger, powered)):
+                if is_whole and not any(map(cluster.lacks_a_ledger, powered)):
                     self._expected.all_informed_seconds = cluster.now - SPREAD_SECONDS
             for rack in sorted({server.rack for server in powered}):
                 self._check_minute(rack)
@@ -113,7 +113,7 @@ class Invariants:
                 cluster.draws[domain].append((cluster.now, sum(map(chassis_power_watts, machines))))
             for server in powered:
                 self._check_hardware(server)
-                if cluster.now >= cluster._raise_due_seconds:
+                if cluster.now >= cluster.raise_due_seconds:
                     self._check_grade(server)
                 self._check_observer(server)
             self._breaker_checks.check_verdicts()
@@ -180,7 +180,7 @@ class Invariants:
 
     def _check_hardware(self, server: Server) -> None:
         self._cluster.read_log()
-        if self._cluster.now < self._cluster._raise_due_seconds:
+        if self._cluster.now < self._cluster.raise_due_seconds:
             return  # no agent can prevent another program's write, only undo it
         for domain in (server.rack, *self._cluster.domains, *self._cluster.circuits):
             self._check_rack(domain)
@@ -298,7 +298,7 @@ class Invariants:
         expected = self._expected
         since = max(expected.fallback_seconds[rack], expected.feed_lost_seconds.get(rack, inf))
         if self._cluster.now - since > 2 * SPREAD_SECONDS:
-            self._cluster._fallback_exceeded_seconds[rack] = self._cluster.now
+            self._cluster.fallback_exceeded_seconds[rack] = self._cluster.now
 
     def _check_grade(self, server: Server) -> None:
         """No agent reports grade A for a budget that the limits have exceeded for a while."""

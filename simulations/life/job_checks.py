@@ -9,7 +9,7 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import Result
 from esnode.model.job_states import Phase
 from simulations.life.cluster import Cluster
-from simulations.life.hardware import Process, _label_of
+from simulations.life.hardware import Process, label_of
 from simulations.life.server import Server
 
 _FRESH_SAVE_SECONDS = 4.0
@@ -76,9 +76,9 @@ class JobChecks:
         cluster = self._cluster
         if process.attempt == job.attempt and process.started_seconds < server.booted_seconds:
             cluster.fail("lost-job", f"{job.name} is held back since {server.name} has booted")
-        limit = self._jobs[_label_of(job)].time_limit_seconds
+        limit = self._jobs[label_of(job)].time_limit_seconds
         run_seconds = sum(
-            attempt.recorded_seconds(cluster.now) for attempt in self._attempts[_label_of(job)]
+            attempt.recorded_seconds(cluster.now) for attempt in self._attempts[label_of(job)]
         )
         is_settled = not process.end and cluster.now - process.started_seconds > _LATE_STOP_SECONDS
         # A backup does not know how long its job has run.
@@ -89,8 +89,8 @@ class JobChecks:
 
     def _check_result(self, job: Job) -> None:
         cluster = self._cluster
-        expected = self._jobs[_label_of(job)]
-        attempts = self._attempts[_label_of(job)]
+        expected = self._jobs[label_of(job)]
+        attempts = self._attempts[label_of(job)]
         if job.result is Result.SUCCEEDED:
             if not expected.has_finished:
                 cluster.fail("true-result", f"{job.name} has not finished, but is succeeded")

@@ -6,7 +6,7 @@ from esnode.power.node.departure import Stop
 from simulations.life import operations
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.expectations import Job
-from simulations.life.operations import _JOBS, operation, wait
+from simulations.life.operations import JOBS, operation, wait
 from simulations.life.server import Server
 
 _ORDERS = ("systemd", "offline", "term-first", "together", "jobs-first", "cut-short")
@@ -45,7 +45,7 @@ def shut_down(life: Cluster, server: Server, order: str = "systemd") -> None:
     hardware.terminate_jobs(includes_supervisors=True)
 
 
-@operation("job-faults", 2, job=_JOBS, order=_ORDERS)
+@operation("job-faults", 2, job=JOBS, order=_ORDERS)
 def reboot(life: Cluster, job: str, order: str) -> None:
     """Reboot the server of a running job cleanly, with the signals in this order."""
     server, _ = life.process(job)
@@ -65,7 +65,7 @@ def _reboot(life: Cluster, server: Server, order: str) -> None:
     wait(life, 3)
 
 
-@operation("job-faults", 1, job=_JOBS, hours=(3, 12))
+@operation("job-faults", 1, job=JOBS, hours=(3, 12))
 def outage(life: Cluster, job: str, hours: int) -> None:
     """Cut all power for hours. At boot, a service opens the job's GPU before the agent starts."""
     server, process = life.process(job)
@@ -82,7 +82,7 @@ def outage(life: Cluster, job: str, hours: int) -> None:
     server.hardware.open_by_service(())
 
 
-@operation("job-faults", 1, job=_JOBS, hours=(-3, 3))
+@operation("job-faults", 1, job=JOBS, hours=(-3, 3))
 def step_clock(life: Cluster, job: str, hours: int) -> None:
     """Step the wall clock by which a job's server dates its jobs, as a suspend or NTP does."""
     server, _ = life.process(job)
@@ -90,7 +90,7 @@ def step_clock(life: Cluster, job: str, hours: int) -> None:
     wait(life, 3)
 
 
-@operation("job-faults", 2, job=_JOBS, during=("stop", "migration"))
+@operation("job-faults", 2, job=JOBS, during=("stop", "migration"))
 def finish_during(life: Cluster, job: str, during: str) -> None:
     """Let a job succeed just before the signal of a stop or a migration reaches it."""
     server, process = life.process(job)
@@ -109,7 +109,7 @@ def finish_during(life: Cluster, job: str, during: str) -> None:
 @operation(
     "job-faults",
     3,
-    job=_JOBS,
+    job=JOBS,
     during=("stop", "requeue", "preemption", "migration"),
     fault=(*_ORDERS, "power-cut", "agent-kill", "clock-step"),
     seconds=(0.1, 0.7, 1.7),
@@ -140,7 +140,7 @@ def interrupt(life: Cluster, job: str, during: str, fault: str, seconds: float) 
         _reboot(life, server, fault)
 
 
-@operation("job-faults", 2, job=_JOBS, rival=("waiting", "urgent"))
+@operation("job-faults", 2, job=JOBS, rival=("waiting", "urgent"))
 def contend(life: Cluster, job: str, rival: str) -> None:
     """Submit a job that needs all GPUs of a job's server. An urgent one preempts."""
     server, _ = life.process(job)

@@ -19,7 +19,7 @@ from esnode.drivers.simulated.machine import CLEAR, LOST, FaultInjected
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import (
-    _CONFIGURED_EFFICIENCY_RATIO,
+    CONFIGURED_EFFICIENCY_RATIO,
     MARGIN_RATIO,
     static_limit_watts,
 )
@@ -74,7 +74,7 @@ def count_check(life: Cluster, rack: str) -> None:
     """Record whether a rack was checked or exempt, if there was anything to check."""
     if _is_enforced(life, rack):
         outcome = next(_exemptions(life, rack), CHECKED)
-        life._lower_bound_checks.append(outcome)
+        life.lower_bound_checks.append(outcome)
         life.trace(f"lower bound of {rack}: {outcome}")
 
 
@@ -99,7 +99,7 @@ def _regulating(life: Cluster, domain: str) -> list[Server]:
         for server in _live(life, domain)
         if life.has_slot(server) and not server.is_observing
         if not server.old_version
-        if not life._lacks_a_ledger(server)
+        if not life.lacks_a_ledger(server)
     ]
 
 
@@ -173,7 +173,7 @@ def _is_throttled_for_an_overload(life: Cluster, rack: str) -> bool:
     if not any(governor and governor.power.is_throttled for governor in governors):
         return False
     since = life.now - _THROTTLE_SECONDS
-    return life._fallback_exceeded_seconds.get(rack, -inf) > since or any(
+    return life.fallback_exceeded_seconds.get(rack, -inf) > since or any(
         watts
         > (1 - MARGIN_RATIO) * life.expected.budgets_since(rack, at - _NOTICE_SECONDS)[0].watts
         for at, watts in life.draws[rack]
@@ -238,7 +238,7 @@ def _lost_watts(server: Server) -> float:
     """Return what a server needs above its floor for its lost GPUs."""
     range_watts = MODEL.limit_max_watts - MODEL.limit_min_watts
     count = sum(gpu.is_lost for gpu in server.hardware.gpus)
-    return count * range_watts / _CONFIGURED_EFFICIENCY_RATIO
+    return count * range_watts / CONFIGURED_EFFICIENCY_RATIO
 
 
 def _equal_part_watts(life: Cluster, domain: str, server: Server) -> float:
@@ -273,7 +273,7 @@ def _shortfall(life: Cluster, rack: str) -> str:
         equal_watts -= lost_count * max(0, MODEL.limit_max_watts - equal_watts) / len(healthy)
         if any(_is_regulated_alone(life, domain) for domain in domains):
             # Its ledger may be an old copy, so it cannot undo the last agent's feedback.
-            equal_watts = min(equal_watts, fmean(server._first_limits[gpu.uuid] for gpu in healthy))
+            equal_watts = min(equal_watts, fmean(server.first_limits[gpu.uuid] for gpu in healthy))
         claimed = _claimed_gpus(server)
         for gpu in healthy:
             if gpu.uuid not in claimed:

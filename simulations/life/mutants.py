@@ -12,7 +12,7 @@ from cluster.base.structs import replace
 from esnode.jobs.model.records import Result
 from esnode.power.mode import NOT_SET
 from esnode.sdk.jobs.run_selection import RunSelection
-from simulations.life.sandbox import _do_nothing, patch
+from simulations.life.sandbox import do_nothing, patch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,7 +130,7 @@ def _keep_circuits_raised() -> None:
 
 def _let_last_budget_win() -> None:
     _wrap(
-        "cluster.power.ledger.domain_config:_Budgets._lowest",
+        "cluster.power.ledger.domain_config:_Budgets.lowest_fallback",
         lambda lowest, budgets, records: lowest(
             budgets, [max(records, key=lambda signed: signed.record.sequence)]
         ),
@@ -162,7 +162,7 @@ def _add_stale_readings() -> None:
 def _keep_shares_at_shutdown() -> None:
     patch(
         "esnode.power.node.controller:PowerController.return_shares",
-        _do_nothing,
+        do_nothing,
     )
 
 
@@ -346,7 +346,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "budget-marker-unread": Mutant(
         summary="a node with a blank state directory runs uncapped",
-        inject=lambda: patch("esnode.power.enforce.budget_marker:BudgetMarker.load", _do_nothing),
+        inject=lambda: patch("esnode.power.enforce.budget_marker:BudgetMarker.load", do_nothing),
     ),
     "shutdown-keeps-shares": Mutant(
         summary="a node takes its shares with it", inject=_keep_shares_at_shutdown
@@ -378,7 +378,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "shutdown-ignores-jobs": Mutant(
         summary="a shutdown neither saves nor requeues the jobs",
-        inject=lambda: patch("esnode.jobs.manager:WorkloadManager.shut_down", _do_nothing),
+        inject=lambda: patch("esnode.jobs.manager:WorkloadManager.shut_down", do_nothing),
     ),
     "shutdown-starts-jobs": Mutant(
         summary="a queued job starts during a shutdown", inject=_start_jobs_during_shutdown

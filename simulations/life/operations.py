@@ -15,17 +15,17 @@ from simulations.life import claims
 from simulations.life.cluster import ADMIN, SPARE, Cluster, Outcome, Skip
 from simulations.life.draws import wall_watts
 from simulations.life.expectations import Job, Limit
-from simulations.life.hardware import _CHECKPOINT_FOLDER, MODEL
+from simulations.life.hardware import CHECKPOINT_FOLDER, MODEL
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.server import Server
 
 _Function = TypeVar("_Function", bound=Callable[..., None])
 NODES = ("n1", "n2", "n3", SPARE)
-_JOBS = ("a", "b", "c", "d", "once", "timed")
+JOBS = ("a", "b", "c", "d", "once", "timed")
 _SAVING_JOBS = ("c", "d", "timed")
 _TIME_LIMITS_SECONDS = {"a": 7200, "c": 7200, "timed": 15}
 _KEYS = (ADMIN, "ops", "ops")
-_FLOOR_WATTS_PER_GPU = 560
+FLOOR_WATTS_PER_GPU = 560
 _LISTING_CACHE_SECONDS = 20.0
 """A listing is reused for as long as it took, which a silent peer can stretch."""
 _HEAL_SECONDS = 6.0
@@ -95,7 +95,7 @@ def rack_watts(life: Cluster, rack: str, ratio: float) -> int:
         *(server for server in life.destroyed.values() if server.rack == rack),
     ]
     count = sum(len(server.hardware.gpus) for server in servers)
-    floors = count * _FLOOR_WATTS_PER_GPU
+    floors = count * FLOOR_WATTS_PER_GPU
     highest = wall_watts([MODEL.limit_max_watts] * count)
     return round((floors + ratio * (highest - floors)) / (1 - MARGIN_RATIO))
 
@@ -176,7 +176,7 @@ def lose_ledger(life: Cluster, node: str) -> None:
     server.ledger_path.unlink()
     life.expected.needs_reset.add(server.rack)
     life.expected.has_lost_ledger = True
-    life._lost_ledgers.add(server.name)
+    life.lost_ledgers.add(server.name)
     up(life, node)
 
 
@@ -436,7 +436,7 @@ def explain(life: Cluster, node: str) -> None:
 # Jobs
 
 
-@operation("jobs", 5, node=NODES, job=_JOBS, watts=(0, 350, 600))
+@operation("jobs", 5, node=NODES, job=JOBS, watts=(0, 350, 600))
 def submit(life: Cluster, node: str, job: str, watts: int) -> None:
     """Submit a job, perhaps with its own limit. c, d and timed save; once never restarts."""
     server = life.running(node)
@@ -450,18 +450,18 @@ def submit(life: Cluster, node: str, job: str, watts: int) -> None:
         expected.time_limit_seconds = _TIME_LIMITS_SECONDS[job]
         options += f" --time {_TIME_LIMITS_SECONDS[job]}s"
     if job in _SAVING_JOBS:
-        options += f" --private-workdir --checkpoint {_CHECKPOINT_FOLDER}"
+        options += f" --private-workdir --checkpoint {CHECKPOINT_FOLDER}"
     expected.is_excused = life.run(server, f"job submit {options} -- true").exit_code != 0
 
 
-@operation("jobs", 3, job=_JOBS)
+@operation("jobs", 3, job=JOBS)
 def finish(life: Cluster, job: str) -> None:
     """Let a running job succeed."""
     server, process = life.process(job)
     server.hardware.finish(process)
 
 
-@operation("jobs", 2, job=_JOBS, via=NODES)
+@operation("jobs", 2, job=JOBS, via=NODES)
 def stop_job(life: Cluster, job: str, via: str, *, options: str = "") -> None:
     """Stop a running job."""
     server, _ = life.process(job)
@@ -475,7 +475,7 @@ def stop_job(life: Cluster, job: str, via: str, *, options: str = "") -> None:
         expected.is_excused = True  # the request may still take effect
 
 
-@operation("jobs", 3, job=_JOBS, to=NODES)
+@operation("jobs", 3, job=JOBS, to=NODES)
 def migrate(life: Cluster, job: str, to: str) -> None:
     """Begin to migrate a running job."""
     server, _ = life.process(job)

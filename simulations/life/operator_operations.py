@@ -17,7 +17,7 @@ from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.expectations import Limit
 from simulations.life.operations import NODES, operation, rack_watts
 from simulations.life.server import CURRENT, Server
-from simulations.life.site_operations import _DOMAINS, _ROWS
+from simulations.life.site_operations import DOMAINS, ROWS
 
 _SIGN_SECONDS = 2
 """A command has signed after this long, even if another rack does not answer."""
@@ -57,25 +57,26 @@ def forked(life: Cluster, node: str) -> Iterator[None]:
         operations.heal(life)
 
 
-def _budgeted(life: Cluster, node: str) -> Server:
+def budgeted_server(life: Cluster, node: str) -> Server:
+    """Return a running server whose rack has a budget, or skip the operation."""
     server = life.running(node)
     if life.expected.budget(server.rack).watts == inf or not life.is_current(server):
         raise Skip
     return server
 
 
-@operation("rows", 4, node=NODES, domain=(*_DOMAINS, "--all"), ratio=(0.1, 0.2), seconds=(30, 3600))
+@operation("rows", 4, node=NODES, domain=(*DOMAINS, "--all"), ratio=(0.1, 0.2), seconds=(30, 3600))
 def limit_row(
     life: Cluster, node: str, domain: str, ratio: float, seconds: int, wait_seconds: int = 10
 ) -> None:
     """Limit a row, the site or all racks, and wait until the limit is met."""
-    server = _budgeted(life, node)
+    server = budgeted_server(life, node)
     now = life.now
     if domain == "--all":
         racks = {server.rack for server in life.servers.values()}
         watts = sum(rack_watts(life, rack, ratio) for rack in racks)
     else:
-        watts = site_operations._domain_watts(life, domain, ratio)
+        watts = site_operations.domain_watts(life, domain, ratio)
     options = f"--to {watts}W --for {seconds}s --reason test --yes --json --wait {wait_seconds}s"
     outcome = life.sign(server, f"power limit add {domain} {options}")
     known = {limit.id for limit in life.expected.limits}
@@ -94,7 +95,7 @@ def limit_row(
             )
             for name, part in parts.items()
         )
-        caps = sum(claims._possible_watts(life, name) for name in parts)
+        caps = sum(claims.possible_watts(life, name) for name in parts)
         if wait_seconds and outcome.exit_code == 0 and caps > watts:
             life.fail("true-met", f"limit add succeeds at {caps:.0f} W of {watts} W")
 
@@ -103,11 +104,11 @@ def limit_row(
     "rows",
     5,
     node=NODES,
-    rows=tuple(_ROWS),
+    rows=tuple(ROWS),
     ratio=(0.3, 0.6),
     static_watts=(0, 30),
     other=("cut", "cut", "limit", "freeze", "nothing"),
-    domain=_DOMAINS,
+    domain=DOMAINS,
     after_records=(0, 0, 1, 2, 4),
 )
 def edit_site(
@@ -129,32 +130,30 @@ def edit_site(
         "freeze": lambda: site_operations.freeze_row(life, node, domain, "freeze"),
         "nothing": lambda: None,
     }
-    site_operations._add_second_rack(life)
-    life.site_file.write_text(
-        site_operations._site_text(life, rows, ratio, 1 - ratio, static_watts)
-    )
+    site_operations.add_second_rack(life)
+    life.site_file.write_text(site_operations.site_text(life, rows, ratio, 1 - ratio, static_watts))
     if not after_records:
         with suppress(Skip):
             actions[other]()
     with suppress(Skip), second_operator(life, after_records, actions[other]):
-        site_operations._apply(life, node, 15, options="")
+        site_operations.apply(life, node, 15, options="")
 
 
-@operation("rows", 5, node=NODES, rows=tuple(_ROWS))
+@operation("rows", 5, node=NODES, rows=tuple(ROWS))
 def shift_watts(life: Cluster, node: str, rows: str) -> None:
     """Apply a site file, cut a row and apply it again; then lower the rows and raise the site."""
     site_operations.apply_site(life, node, rows, 0.6, 0.6, 15)
     operations.wait(life, 3)
     with suppress(Skip):
         site_operations.cut_row(life, node, "row:a", 0.5)
-        site_operations._apply(life, node, 15, options="")
+        site_operations.apply(life, node, 15, options="")
         site_operations.apply_site(life, node, rows, 0.15, 0.7, 15)
 
 
 @operation("operators", 2, node=NODES, key=(ADMIN, "ops"))
 def static_load(life: Cluster, node: str, key: str) -> None:
     """Add a pump to a node's rack, or remove it."""
-    server = _budgeted(life, node)
+    server = budgeted_server(life, node)
     toggle_slot(life, server, "pump", "--static 40W", key)
 
 
@@ -163,10 +162,10 @@ def toggle_slot(life: Cluster, server: Server, slot: str, options: str, key: str
     config = life.config(server.rack)
     is_added = not (config and config.layout.slot(slot))
     change = f"add {server.rack} {slot} {options}" if is_added else f"remove {server.rack} {slot}"
-    life.expected._installed.discard((server.rack, slot))
+    life.expected.installed.discard((server.rack, slot))
     outcome = life.sign(server, f"power slot {change} --yes --timeout 8s", key)
     if is_added and outcome.exit_code == 0:
-        life.expected._installed.add((server.rack, slot))
+        life.expected.installed.add((server.rack, slot))
 
 
 @operation(
@@ -179,7 +178,7 @@ def toggle_slot(life: Cluster, server: Server, slot: str, options: str, key: str
 )
 def fork(life: Cluster, node: str, via: str, change: str, ratio: float) -> None:
     """Change NODE's rack, with `ops` if it exists, while VIA's gets a budget on another branch."""
-    if _budgeted(life, node) is _budgeted(life, via):
+    if budgeted_server(life, node) is budgeted_server(life, via):
         raise Skip
     key = "ops" if life.key_folder("ops").exists() else ADMIN
     with forked(life, node), suppress(Skip):
@@ -195,7 +194,7 @@ def fork(life: Cluster, node: str, via: str, change: str, ratio: float) -> None:
 @operation("operators", 0.2, node=NODES, records=(1100,))
 def long_log(life: Cluster, node: str, records: int) -> None:
     """Repeat the budget of a node's rack, as weeks of automation do."""
-    server = _budgeted(life, node)
+    server = budgeted_server(life, node)
     config = life.config(server.rack)
     keys = load_operator(life.key_folder(ADMIN)).operator_keys
     if not (config and keys and server.member) or len(server.member.peer.roster.log.heads) > 1:
@@ -250,7 +249,7 @@ def _verdicts(life: Cluster, server: Server, domain: str) -> dict[str, bool]:
     return verdicts
 
 
-@operation("operators", 3, node=NODES, domain=("r01", "r02", *_DOMAINS))
+@operation("operators", 3, node=NODES, domain=("r01", "r02", *DOMAINS))
 def compare_views(life: Cluster, node: str, domain: str) -> None:
     """Check that the views of a domain agree on a node and, while all agents run, on all nodes."""
     servers = [life.running(node)]

@@ -8,7 +8,7 @@ from math import inf
 
 from esnode.drivers.simulated.machine import METER_LOST
 from simulations.life.cluster import ADMIN, Cluster
-from simulations.life.operations import _JOBS, NODES, OPERATIONS
+from simulations.life.operations import JOBS, NODES, OPERATIONS
 from simulations.life.steps import Step
 
 _Arguments = dict[str, str]
@@ -142,7 +142,7 @@ def _site(life: Cluster, arguments: _Arguments) -> _Steps:
 
 def _job(life: Cluster, arguments: _Arguments) -> _Steps:
     """A job runs, on another node than the destination."""
-    unused = [job for job in _JOBS if job not in life.expected.jobs]
+    unused = [job for job in JOBS if job not in life.expected.jobs]
     if unused and not _hosts(life):
         job = arguments["job"] if arguments["job"] in unused else unused[0]
         yield f"load {arguments['node']} 0.0"
@@ -173,7 +173,7 @@ def _hosts(life: Cluster) -> dict[str, str]:
         process.name: name
         for name, server in life.servers.items()
         for process in server.hardware.running
-        if process.name in _JOBS
+        if process.name in JOBS
     }
 
 

@@ -25,12 +25,12 @@ from simulations.life.operations import OPERATIONS
 from simulations.life.preconditions import with_preconditions
 from simulations.life.steps import (
     Step,
-    _drill_steps,
-    _due_steps,
-    _opening_steps,
     arguments_of,
     draw_pauses,
     draw_steps,
+    drill_steps,
+    due_steps,
+    opening_steps,
 )
 
 _MEMORY_FOLDER = "/dev/shm"
@@ -184,7 +184,7 @@ def _live(plan: Plan, folder: Path) -> Result:
         steps=tuple(applied),
         skipped=tuple(skipped),
         virtual_seconds=seconds,
-        lower_bound_checks=tuple(life._lower_bound_checks),
+        lower_bound_checks=tuple(life.lower_bound_checks),
     )
 
 
@@ -205,15 +205,15 @@ def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None
             apply(pause)
         return is_applied
 
-    for step in _opening_steps(plan.seed):
+    for step in opening_steps(plan.seed):
         attempt(step)
     drill_started_seconds = _lived_seconds(life)
-    for step in _drill_steps(plan.seed):
+    for step in drill_steps(plan.seed):
         for needed in with_preconditions(life, step, repairs=True):
             apply(needed)
     # The drill does not count towards `plan.seconds`.
     drill_seconds = _lived_seconds(life) - drill_started_seconds
-    due = _due_steps(plan.seed)
+    due = due_steps(plan.seed)
     for step in draw_steps(plan.seed, plan.feature):
         if _lived_seconds(life) - drill_seconds < plan.seconds:
             attempt(step)

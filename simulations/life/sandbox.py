@@ -88,7 +88,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "esnode.agent.api.endpoints:Server": _HttpServer,
         "esnode.agent.api.endpoints:Endpoints.serve_control": _serve_control,
         "esnode.agent.listening:open_sockets": _open_http_port,
-        "esnode.agent.node:serve_gate_reason": _do_nothing,
+        "esnode.agent.node:serve_gate_reason": do_nothing,
         "esnode.client:_send": partial(_send, servers),
         # Less CPU time
         "esnode.telemetry.registry:_with_gpu_detail": lambda planned, *_: tuple(planned),
@@ -123,8 +123,8 @@ async def _run_inline(function: Callable[..., Any], *arguments: object, **_: obj
     return result
 
 
-async def _do_nothing(*_: object) -> None:
-    pass
+async def do_nothing(*_: object) -> None:
+    """Stand in for a task that the simulation does not need."""
 
 
 def _submit_inline(pool: object, function: Callable[..., Any], *arguments: object) -> Future[Any]:

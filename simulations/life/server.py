@@ -128,7 +128,7 @@ class Server:
     """The most energy that power cuts and very short runs may have kept out of the usage report."""
     reserve_ratio: float = 1.0
     """The configured reserve, as a part of what the server needs."""
-    _first_limits: dict[str, int] = field(default_factory=dict)
+    first_limits: dict[str, int] = field(default_factory=dict)
     """By GPU: the limit that the running agent found at its start, in watts."""
     _has_recorded: bool = False
     _exited: trio.Event = field(default_factory=trio.Event)
@@ -198,7 +198,7 @@ class Server:
 
         self.power_on()
         self.started_seconds = self.loop.now()
-        self._first_limits = {gpu.uuid: gpu.limit_in_force_watts for gpu in self.hardware.gpus}
+        self.first_limits = {gpu.uuid: gpu.limit_in_force_watts for gpu in self.hardware.gpus}
         self.shutdown_seconds = inf
         if not self._has_recorded:
             self.unrecorded_joules = self.recorded_joules = self.hardware.joules

@@ -71,7 +71,7 @@ def pass_years(life: Cluster, years: int) -> None:
             clock = {"last": 0, "total_seconds": seconds, "ended_at": {job.id: 0 for job in jobs}}
             (server.folder / "jobs" / retention.NAME).write_text(json.dumps(clock))
     for name, server in (life.servers | life.destroyed).items():
-        life._earlier_joules[name] = server.hardware.joules
+        life.earlier_joules[name] = server.hardware.joules
     life.loop.skip(seconds)
     for name in life.servers:
         operations.up(life, name)

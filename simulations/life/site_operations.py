@@ -8,23 +8,23 @@ from simulations.life import operations
 from simulations.life.cluster import ADMIN, Cluster, Outcome, Skip
 from simulations.life.operations import NODES, operation, rack_watts
 
-_ROWS: dict[str, dict[str, tuple[str, ...]]] = {
+ROWS: dict[str, dict[str, tuple[str, ...]]] = {
     "together": {"row-a": ("r01", "r02")},
     "apart": {"row-a": ("r01",), "row-b": ("r02",)},
     "swapped": {"row-a": ("r02",), "row-b": ("r01",)},
 }
-_DOMAINS = ("row:a", "row:a", "row:b", "site:main")
+DOMAINS = ("row:a", "row:a", "row:b", "site:main")
 _RACK_RATIO = 0.8
 _RESUME_SECONDS = 15
 
 
-def _site_text(
+def site_text(
     life: Cluster, rows: str, ratio: float, site_ratio: float, static_watts: int = 0
 ) -> str:
     """The rows have less than their racks, and the site less or more than its rows."""
     racks = sorted({server.rack for server in life.servers.values()})
     domains = {
-        name: [rack for rack in inside if rack in racks] for name, inside in _ROWS[rows].items()
+        name: [rack for rack in inside if rack in racks] for name, inside in ROWS[rows].items()
     }
     tables = [f"[racks.{rack}]\nbudget = {rack_watts(life, rack, _RACK_RATIO)}" for rack in racks]
     tables[0] += f"\nstatic = {{ switch = {static_watts} }}" * bool(static_watts)
@@ -37,7 +37,8 @@ def _site_text(
     return "\n".join(tables)
 
 
-def _apply(life: Cluster, node: str, wait_seconds: int, options: str = "--undo-cuts") -> Outcome:
+def apply(life: Cluster, node: str, wait_seconds: int, options: str = "--undo-cuts") -> Outcome:
+    """Apply the site file through a node."""
     server = life.running(node)
     command = f"power site apply {life.site_file} --yes --prune {options} --wait {wait_seconds}s"
     return life.sign(server, command)
@@ -47,7 +48,7 @@ def _apply(life: Cluster, node: str, wait_seconds: int, options: str = "--undo-c
     "rows",
     4,
     node=NODES,
-    rows=tuple(_ROWS),
+    rows=tuple(ROWS),
     ratio=(0.3, 0.6),
     site_ratio=(0.4, 0.7),
     wait_seconds=(1, 15, 15),
@@ -58,20 +59,21 @@ def apply_site(
     """Apply a site file, which may move racks between rows. A short wait interrupts it."""
     if not life.is_current(life.running(node)):
         raise Skip
-    _add_second_rack(life)
-    life.site_file.write_text(_site_text(life, rows, ratio, site_ratio))
+    add_second_rack(life)
+    life.site_file.write_text(site_text(life, rows, ratio, site_ratio))
     with suppress(Skip):
-        if (outcome := _apply(life, node, wait_seconds)).exit_code == 0:
-            _check_applied(life, node, outcome)
+        if (outcome := apply(life, node, wait_seconds)).exit_code == 0:
+            check_applied(life, node, outcome)
 
 
-def _add_second_rack(life: Cluster) -> None:
+def add_second_rack(life: Cluster) -> None:
+    """Give a cluster of two nodes a third, in another rack."""
     if {*life.servers, *life.destroyed} == {"n1", "n2"}:
         life.add("n3", "r02")
         operations.wait(life, 3)
 
 
-def _check_applied(life: Cluster, node: str, outcome: Outcome) -> None:
+def check_applied(life: Cluster, node: str, outcome: Outcome) -> None:
     """After a successful apply, a second one has nothing to change, unless the first said so."""
     if "is removed, apply the file again" in " ".join(outcome.output.split()):
         return
@@ -80,7 +82,8 @@ def _check_applied(life: Cluster, node: str, outcome: Outcome) -> None:
         life.fail("true-exit", f"site apply succeeds, but has yet to {steps[0]['line']}")
 
 
-def _domain_watts(life: Cluster, domain: str, ratio: float) -> int:
+def domain_watts(life: Cluster, domain: str, ratio: float) -> int:
+    """Return a budget for a domain, at this ratio for each of its racks."""
     if life.expected.budget(domain).watts == inf or not life.rack(domain):
         raise Skip
     return sum(
@@ -88,14 +91,14 @@ def _domain_watts(life: Cluster, domain: str, ratio: float) -> int:
     )
 
 
-@operation("rows", 2, node=NODES, domain=_DOMAINS, ratio=(0.1, 0.2))
+@operation("rows", 2, node=NODES, domain=DOMAINS, ratio=(0.1, 0.2))
 def cut_row(life: Cluster, node: str, domain: str, ratio: float) -> None:
     """Lower the budget of a row or the site by hand."""
-    watts = _domain_watts(life, domain, ratio)
+    watts = domain_watts(life, domain, ratio)
     life.sign(life.running(node), f"power budget set {domain} {watts}W --yes --wait 0s")
 
 
-@operation("rows", 1, node=NODES, domain=_DOMAINS, command=("freeze", "unfreeze"))
+@operation("rows", 1, node=NODES, domain=DOMAINS, command=("freeze", "unfreeze"))
 def freeze_row(life: Cluster, node: str, domain: str, command: str) -> None:
     """Freeze or unfreeze the racks of a row or the site."""
     server = life.running(node)
@@ -131,11 +134,11 @@ def lose_ledgers(life: Cluster, node: str) -> None:
         path.unlink()
     life.expected.needs_reset.add(server.rack)
     life.expected.has_lost_ledger = True
-    life._lost_ledgers.add(server.name)
+    life.lost_ledgers.add(server.name)
     operations.up(life, node)
 
 
-@operation("rows", 0.7, node=NODES, domain=_DOMAINS)
+@operation("rows", 0.7, node=NODES, domain=DOMAINS)
 def reset_row(life: Cluster, node: str, domain: str) -> None:
     """Give a row or the site new ledgers."""
     operations.reset_domain(life, life.running(node), domain)
@@ -152,7 +155,7 @@ def why_site_remains(life: Cluster) -> str:
     return next((f"the budget of {domain} cannot be removed" for domain in life.domains), "")
 
 
-def _cancel_pending_changes(life: Cluster, node: str, outcome: Outcome) -> None:
+def cancel_pending_changes(life: Cluster, node: str, outcome: Outcome) -> None:
     """Cancel the changes that a refusal names."""
     for domain in re.findall(r"`esnode power slot cancel (\S+)`", outcome.output):
         life.sign(life.running(node), f"power slot cancel {domain} --yes")
@@ -165,16 +168,16 @@ def why_site_is_not_applied(life: Cluster) -> str:
     node = next(iter(life.servers))
     why = "a node lacks records"
     with suppress(Skip):
-        outcome = _apply(life, node, _RESUME_SECONDS)
+        outcome = apply(life, node, _RESUME_SECONDS)
         if outcome.exit_code == 0:
-            _check_applied(life, node, outcome)
+            check_applied(life, node, outcome)
             return ""
         why = outcome.error
-        _cancel_pending_changes(life, node, outcome)
+        cancel_pending_changes(life, node, outcome)
         for raised in re.findall(r"no room .* run `esnode (power budget set .*)`", outcome.output):
             life.sign(life.running(node), f"{raised} --yes")
     is_complete = all(map(life.has_slot, life.servers.values()))
     needs_two_files = "while its racks change" in why or "cannot hold" in why
     # Breakers do not grow with the nodes that were added since the file was written.
-    is_refused = needs_two_files or (life._has_cabling and "at the lowest limits" in why)
+    is_refused = needs_two_files or (life.has_cabling and "at the lowest limits" in why)
     return f"the site file cannot be applied: {why}" if is_complete and not is_refused else ""

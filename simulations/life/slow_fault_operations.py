@@ -69,11 +69,11 @@ def _keep_raising(life: Cluster, server: Server) -> None:
         gpu = hardware.gpus[0]
         watts = min(hardware.original_watts(gpu), gpu.limit_requested_watts + 10)
         life.disturb()
-        life._allow_raise(_UNDO_SECONDS)
+        life.allow_raise(_UNDO_SECONDS)
         hardware.apply(LimitSet(gpu=gpu.uuid, watts=watts))
         wait(life, 15)
     # The program's last value would remain the GPU's original limit.
-    life._allow_raise(_UNDO_SECONDS)
+    life.allow_raise(_UNDO_SECONDS)
     hardware.apply(LimitSet(gpu=gpu.uuid, watts=hardware.original_watts(gpu)))
     wait(life, 3)
 
@@ -112,12 +112,12 @@ def _has_learned(life: Cluster, server: Server) -> bool:
 def low_reserve(life: Cluster, node: str, second_fault: str) -> None:
     """Run an agent with half the reserve that it needs. Once learned, the rest must stay."""
     server = _healthy(life, node)
-    life._allow_raise(_LEARN_SECONDS)
+    life.allow_raise(_LEARN_SECONDS)
     server.reserve_ratio = 0.5
     operations.restart(life, node, "stop")
     for ratio in (0.0, 1.0) * _LEARN_CYCLES_MAX:
         # No agent can cover a load before its meter has shown it.
-        life._allow_raise(_LEARN_SECONDS + 1)
+        life.allow_raise(_LEARN_SECONDS + 1)
         life.disturb(seconds=_LEARN_SECONDS)
         load(life, node, ratio)
         wait(life, _LEARN_SECONDS)

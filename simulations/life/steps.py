@@ -80,7 +80,7 @@ _DRILL_TURNS = (
 """Seeds take turns to go on with these, in a repaired cluster. The seed chooses each `*`."""
 
 
-def _drill_steps(seed: int) -> list[Step]:
+def drill_steps(seed: int) -> list[Step]:
     """Return what follows the opening."""
     rng = random.Random(f"{seed}/drill")
     steps = []
@@ -91,7 +91,7 @@ def _drill_steps(seed: int) -> list[Step]:
     return steps
 
 
-def _due_steps(seed: int) -> list[Step]:
+def due_steps(seed: int) -> list[Step]:
     """Return the operations whose turn it is, so that none is rare."""
     rng = random.Random(f"{seed}/turns")
     names = [name for name in OPERATIONS if (seed + crc32(name.encode())) % _TURN_SEEDS == 0]
@@ -99,7 +99,7 @@ def _due_steps(seed: int) -> list[Step]:
     return [_draw_step(name, rng) for name in names if name not in ("wait", *_OPENING_TURNS)]
 
 
-def _opening_steps(seed: int) -> list[Step]:
+def opening_steps(seed: int) -> list[Step]:
     """Return what a life begins with."""
     name = _OPENING_TURNS[seed % len(_OPENING_TURNS)]
     return [_draw_step(name, random.Random(f"{seed}/opening")), ("wait", "1")] if name else []

@@ -130,23 +130,25 @@ class MigrationChaos:
             for _ in range(chance.randint(1, host.gpu_count)):
                 job = make_job_id(1.8e9 + self.world.now, chance)
                 host.node.submit(job, SPEC)
-            self.world.after(chance.random() * TICK_SECONDS, self._tick, host)
-        self.world.run_until(self.fault_rates.storm_seconds, self._check_invariants)
+            self.world.after(chance.random() * TICK_SECONDS, self.tick, host)
+        self.world.run_until(self.fault_rates.storm_seconds, self.check_invariants)
         self._is_storming = False
         self.network.heal()
         self.network.change(loss_ratio=0.0, duplicate_ratio=0.0)
-        self.world.run_until(self.world.now + HEAL_SECONDS, self._check_invariants)
+        self.world.run_until(self.world.now + HEAL_SECONDS, self.check_invariants)
         self._reclaim_all()
-        self.world.run_until(self.world.now + HEAL_SECONDS, self._check_invariants)
+        self.world.run_until(self.world.now + HEAL_SECONDS, self.check_invariants)
         self.checker.check_final_state(self.world.now, self._nodes)
 
-    def _check_invariants(self) -> bool:
+    def check_invariants(self) -> bool:
+        """Check that no job runs twice. Returns False, so that the simulation goes on."""
         self.events_total += 1
         self.checker.check_processes(self.world.now, self._nodes)
         return False
 
-    def _tick(self, host: MigrationHost) -> None:
-        self.world.after(TICK_SECONDS, self._tick, host)
+    def tick(self, host: MigrationHost) -> None:
+        """Advance one host's jobs, and schedule its next tick."""
+        self.world.after(TICK_SECONDS, self.tick, host)
         if host.is_dead:
             return
         node = host.node
@@ -158,7 +160,7 @@ class MigrationChaos:
         self._obey(host)
         self._run_jobs(host)
         if self._is_storming:
-            self._misfortune(host)
+            self.misfortune(host)
         self._settle(host)
         self.checker.check_journals(self.world.now, self._nodes)
 
@@ -180,7 +182,7 @@ class MigrationChaos:
         """Return whether the host may start jobs."""
         return host.is_cleared
 
-    def _misfortune(self, host: MigrationHost) -> None:
+    def misfortune(self, host: MigrationHost) -> None:
         """Draw this tick's migrations and faults."""
         weather = self.fault_rates
         if self._falls(weather.move_ratio * TICK_SECONDS):
@@ -188,7 +190,7 @@ class MigrationChaos:
         if self._falls(weather.cut_ratio * TICK_SECONDS):
             self._cut(host)
         if self._falls(weather.death_ratio * TICK_SECONDS):
-            self._die(host)
+            self.die(host)
         elif self._falls(weather.crash_ratio * TICK_SECONDS):
             self._crash(host)
 
@@ -221,15 +223,15 @@ class MigrationChaos:
         """Crash the agent or reboot the host."""
         is_reboot = self._chance.random() < 1 / 3
         away = self._chance.uniform(20.0, 60.0) if is_reboot else self._chance.uniform(0.5, 10.0)
-        self._fall(host, away, is_reboot=is_reboot)
+        self.fall(host, away, is_reboot=is_reboot)
 
-    def _die(self, host: MigrationHost) -> None:
+    def die(self, host: MigrationHost) -> None:
         """Power off a host until its jobs have been reclaimed."""
         self.figures["deaths"] += 1
         host.node.reboot()
         host.is_dead, host.incarnation = True, host.incarnation + 1
 
-    def _fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
+    def fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
         """Crash or reboot a host, and bring it back after `away` seconds."""
         self.figures["reboots" if is_reboot else "crashes"] += 1
         host.incarnation += 1
@@ -237,9 +239,10 @@ class MigrationChaos:
             host.node.reboot()
         else:
             host.node.crash()
-        self.world.after(away, self._come_back, host, host.incarnation, is_reboot)
+        self.world.after(away, self.come_back, host, host.incarnation, is_reboot)
 
-    def _come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
+    def come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
+        """Restart a host's agent, unless the host has failed again since."""
         if incarnation != host.incarnation or host.is_dead:
             return
         host.kept.clear()
@@ -361,7 +364,7 @@ class MigrationChaos:
             if host.is_dead:
                 host.is_dead = False
                 host.incarnation += 1
-                self.world.after(30.0, self._come_back, host, host.incarnation, True)
+                self.world.after(30.0, self.come_back, host, host.incarnation, True)
 
     def _reclaim(self, job: JobId) -> None:
         """Reclaim a job that no live node owns, like `esnode job reclaim`."""

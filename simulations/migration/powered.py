@@ -74,9 +74,10 @@ class PoweredMigrationChaos(MigrationChaos):
     def crash_agent(self, power: PowerNode) -> None:
         """Crash an agent during a ledger step."""
         node_id = next(node_id for node_id, node in self._power.items() if node is power)
-        self._fall(self.hosts[node_id], self._chance.uniform(0.5, 10.0), is_reboot=False)
+        self.fall(self.hosts[node_id], self._chance.uniform(0.5, 10.0), is_reboot=False)
 
-    def _check_invariants(self) -> bool:
+    def check_invariants(self) -> bool:
+        """Check the power budget as well as the jobs."""
         self.rack.check()
         for checker in self.rack.checkers.values():
             for violation in checker.violations:
@@ -84,10 +85,11 @@ class PoweredMigrationChaos(MigrationChaos):
                 accused = Violation(at_seconds=violation.at_seconds, node="power", what=what)
                 if accused not in self.checker.violations:
                     self.checker.violations.append(accused)
-        return MigrationChaos._check_invariants(self)
+        return MigrationChaos.check_invariants(self)
 
-    def _tick(self, host: MigrationHost) -> None:
-        MigrationChaos._tick(self, host)
+    def tick(self, host: MigrationHost) -> None:
+        """Advance the host, and let its power demand follow its jobs."""
+        MigrationChaos.tick(self, host)
         power = self._power[host.node.id]
         ratio = IDLE_RATIO + (1 - IDLE_RATIO) * len(host.node.processes) / host.gpu_count
         demand_watts = int(power.machine.maximum_watts * min(1.0, ratio))
@@ -140,7 +142,8 @@ class PoweredMigrationChaos(MigrationChaos):
             node.begin(held.id, self._chance.choice(others), stop_seconds=30.0)
         self._settle(host)
 
-    def _misfortune(self, host: MigrationHost) -> None:
+    def misfortune(self, host: MigrationHost) -> None:
+        """Draw a fault, a drain or a new budget."""
         node_id = host.node.id
         if self._falls(BUDGET_RATIO * TICK_SECONDS / len(self.hosts)):
             self.figures["budgets"] += 1
@@ -154,28 +157,31 @@ class PoweredMigrationChaos(MigrationChaos):
             self.figures["heats"] += 1
             self._host_conditions[node_id].heat = "hot"
             self.world.after(self._chance.uniform(*LASTS_SECONDS), self._mend, node_id)
-        MigrationChaos._misfortune(self, host)
+        MigrationChaos.misfortune(self, host)
 
     def _mend(self, node_id: NodeId) -> None:
         self._host_conditions[node_id] = HostConditions()
 
-    def _die(self, host: MigrationHost) -> None:
-        MigrationChaos._die(self, host)
+    def die(self, host: MigrationHost) -> None:
+        """Switch a host off for good."""
+        MigrationChaos.die(self, host)
         power = self._power[host.node.id]
         if power.is_up:
             power.stop()
         power.machine.power_off()
 
-    def _fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
-        MigrationChaos._fall(self, host, away, is_reboot=is_reboot)
+    def fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
+        """Stop a host's agent for a while, or reboot the host."""
+        MigrationChaos.fall(self, host, away, is_reboot=is_reboot)
         power = self._power[host.node.id]
         if power.is_up:
             power.stop()
         if is_reboot:
             power.machine.reboot()
 
-    def _come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
-        MigrationChaos._come_back(self, host, incarnation, is_new_boot)
+    def come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
+        """Restart the host's agent together with its power control."""
+        MigrationChaos.come_back(self, host, incarnation, is_new_boot)
         power = self._power[host.node.id]
         if incarnation != host.incarnation or host.is_dead or power.is_up:
             return

@@ -47,7 +47,7 @@ class RecoveryChaos(MigrationChaos):
         host = self._chance.choice(list(self.hosts.values()))
         node = self._peers[host.node.id]
         self.checker.recovering |= {job.id for job in node.job_table}
-        self._die(host)
+        self.die(host)
         node.destroy()
         self._nodes[self._nodes.index(node)] = RecoveryNode(id=node.id, signer=node.signer)
         self.world.after(_RECOVER_SECONDS, self._recover)
@@ -69,7 +69,7 @@ class RecoveryChaos(MigrationChaos):
     def _reclaim_all(self) -> None:
         """Leave the destroyed host off, and let the migrations that settle with it time out."""
         if any(node.migrations for node in self._nodes):
-            self.world.run_until(self.world.now + SETTLE_SECONDS, self._check_invariants)
+            self.world.run_until(self.world.now + SETTLE_SECONDS, self.check_invariants)
 
     def _obey(self, host: MigrationHost) -> None:
         node = self._peers[host.node.id]

@@ -147,11 +147,11 @@ class CappingNode(PowerNode, ABC):
             floor_watts=FLOOR_WATTS + self.floor_offset_watts,
             clock=lambda: self.now,
             execute=lambda effects: (
-                self._carry_out(effects) if incarnation == self._incarnation else None
+                self.carry_out(effects) if incarnation == self._incarnation else None
             ),
         )
         self._resume(self._enforce(self._link))
-        self._carry_out(power.start(self.now))
+        self.carry_out(power.start(self.now))
 
     def _set_cap(self, request: SetCap) -> None:
         self._link.request(request)

@@ -235,8 +235,8 @@ class PowerNode:
 
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
         """Start the core and connect it to the hardware."""
-        self._carry_out(power.start(self.now))
-        self._carry_out(power.handle_poll(self._above_floor(self.machine.limit_watts), self.now))
+        self.carry_out(power.start(self.now))
+        self.carry_out(power.handle_poll(self._above_floor(self.machine.limit_watts), self.now))
 
     def stop(self) -> None:
         """Crash the agent; the hardware keeps its limit."""
@@ -271,7 +271,7 @@ class PowerNode:
                 priority=PRIORITIES[self.weight],
                 gang=self.gang,
             )
-            self._carry_out(self.power.set_demand(wants, self.now))
+            self.carry_out(self.power.set_demand(wants, self.now))
 
     def read_meter(
         self, rack_watts: float, age_seconds: float, domain_id: PowerDomainId = DOMAIN_ID
@@ -279,7 +279,7 @@ class PowerNode:
         """Handle a rack meter reading, which includes floors."""
         if self.power is not None:
             effects = self.power.handle_summed_draw(domain_id, rack_watts, age_seconds, self.now)
-            self._carry_out(effects)
+            self.carry_out(effects)
 
     def receive_records(self, count: int, *, is_new: bool = False) -> None:
         """Receive the first `count` operator records."""
@@ -304,7 +304,7 @@ class PowerNode:
         elif self.power is not None:
             configs = self._operator.domain_configs(count, self.unheard_record)
             is_kept = count <= self.records_persisted_count
-            self._carry_out(self.power.apply_configs(configs, self.now, are_kept=is_kept))
+            self.carry_out(self.power.apply_configs(configs, self.now, are_kept=is_kept))
             self._apply_limits()
 
     def receive_limits(self, limits: tuple[RackLimit, ...]) -> None:
@@ -319,7 +319,7 @@ class PowerNode:
     def _apply_limits(self) -> None:
         if self.power is not None and self.limits:
             unix_seconds = self._world.now + self.clock_error_seconds
-            self._carry_out(self.power.apply_limits(self.limits, unix_seconds, self.now))
+            self.carry_out(self.power.apply_limits(self.limits, unix_seconds, self.now))
 
     def _mark_records_persisted(self) -> None:
         """Mark the received operator records as persisted."""
@@ -337,13 +337,13 @@ class PowerNode:
             if self.power is not None:
                 self._record_caps(self.power, datagram.caps)
                 rows = [row for row in datagram.rows if self._is_newer(*row)]
-                self._carry_out(self.power.handle_reports(rows, self.now))
+                self.carry_out(self.power.handle_reports(rows, self.now))
             return
         domain_id, message = datagram
         row = getattr(message, "row", None)
         if isinstance(row, AccountReport):
             self._is_newer(domain_id, row)
-        self._carry_out(self.power.receive(sender, domain_id, message, self.now))
+        self.carry_out(self.power.receive(sender, domain_id, message, self.now))
 
     def _record_caps(self, power: RackPower, reports: Iterable[_CapReport]) -> None:
         """Pass the reports that are new to the core."""
@@ -354,8 +354,8 @@ class PowerNode:
                 self._caps[report.node_id] = report
                 new[report.node_id] = ReportedCap(report.cap_watts, self.now)
                 self._draws[report.node_id] = PooledDraw(report.pooled_draw_watts, self.now)
-        power._record_draws({node_id: self._draws[node_id] for node_id in new})
-        power._record_members({key: one.maximum_watts for key, one in self._caps.items()}, new)
+        power.record_draws({node_id: self._draws[node_id] for node_id in new})
+        power.record_members({key: one.maximum_watts for key, one in self._caps.items()}, new)
 
     def _gossiped_caps(
         self, power: RackPower, own_rows: Iterable[tuple[PowerDomainId, AccountReport]]
@@ -367,9 +367,9 @@ class PowerNode:
         own = _CapReport(
             node_id=self.node_id,
             stamp=max((row.stamp for _, row in own_rows), default=0),
-            cap_watts=None if in_force is None else power._regulation.floor_watts + in_force,
-            maximum_watts=power._regulation.floor_watts + power._actuator._maximum_watts,
-            pooled_draw_watts=power._regulation.pooled_draw_watts,
+            cap_watts=None if in_force is None else power.regulation.floor_watts + in_force,
+            maximum_watts=power.regulation.floor_watts + power._actuator._maximum_watts,
+            pooled_draw_watts=power.regulation.pooled_draw_watts,
         )
         self._record_caps(power, [own])
         return tuple(self._caps.values())
@@ -386,14 +386,12 @@ class PowerNode:
         """Poll the hardware limit."""
         if self.power is not None:
             now = self.now + 1e-9
-            self._carry_out(
-                self.power.handle_poll(self._above_floor(self.machine.limit_watts), now)
-            )
+            self.carry_out(self.power.handle_poll(self._above_floor(self.machine.limit_watts), now))
 
     def _read_own_meter(self) -> None:
         if self.power is not None and self._operator.has_peak:
             watts = self._estimate_draw()
-            self._carry_out(
+            self.carry_out(
                 self.power.handle_node_draw(watts, self.now, reserve_watts=FLOOR_WATTS - BASE_WATTS)
             )
 
@@ -449,7 +447,7 @@ class PowerNode:
         loads = dict.fromkeys((self.node_id, *rack), NodeLoad())
         for node_id, (watts, at_seconds) in self._draws.items():
             loads[node_id] = NodeLoad(age_seconds=self.now - at_seconds, pooled_draw_watts=watts)
-        self._carry_out(power.report_rack(loads, None, self.now))
+        self.carry_out(power.report_rack(loads, None, self.now))
 
     @property
     def is_quarantined(self) -> bool:
@@ -466,7 +464,8 @@ class PowerNode:
         self.sent_total += 1
         self._network.send(self.node_id, to, datagram)
 
-    def _carry_out(self, effects: list[Effect]) -> None:
+    def carry_out(self, effects: list[Effect]) -> None:
+        """Carry out the effects in order, and stop if one of them restarts the node."""
         incarnation = self._incarnation
         for effect in effects:
             self._do(effect)
@@ -509,7 +508,7 @@ class PowerNode:
 
         def written(limit_watts: int) -> None:
             if incarnation == self._incarnation and self.power is not None:
-                self._carry_out(
+                self.carry_out(
                     self.power.handle_write_result(self._above_floor(limit_watts), self.now)
                 )
 
@@ -528,7 +527,7 @@ class PowerNode:
     def _on_persisted(self, domain_id: PowerDomainId, number: int) -> None:
         if self.power is None:
             return
-        self._carry_out(self.power.confirm_persisted(domain_id, number, self.now))
+        self.carry_out(self.power.confirm_persisted(domain_id, number, self.now))
 
     def _detect_busy_loop(self) -> None:
         """Detect a deadline that never advances, which would make a real agent spin."""
@@ -558,6 +557,6 @@ class PowerNode:
             self._detect_busy_loop()
             self._poll_limit()
             if self.power is not None:
-                self._carry_out(self.power.advance(self.now + 1e-9))
+                self.carry_out(self.power.advance(self.now + 1e-9))
 
         self._world.after(max(0.0, (due - self.now) / self._rate), wake)

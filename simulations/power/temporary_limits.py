@@ -22,12 +22,16 @@ _STEP_SECONDS = 0.02
 _WATCH_SECONDS = 20.0
 
 
-def _limit(site: Site, dynamic_watts: int, period: Period, ramp_seconds: int = 0) -> RackLimit:
+def limit_over_floors(
+    site: Site, dynamic_watts: int, period: Period, ramp_seconds: int = 0
+) -> RackLimit:
+    """Build a temporary limit that leaves these watts above the floors."""
     watts = dynamic_watts + site.operator.floors_watts
     return rack_limit(watts, period, site.world.now, ramp_seconds=ramp_seconds)
 
 
-def _load_fully(site: Site) -> None:
+def load_fully(site: Site) -> None:
+    """Make every node demand its maximum."""
     for node in site.nodes.values():
         node.machine.demand_watts = node.machine.maximum_watts
         node.push_wants()
@@ -39,10 +43,10 @@ def run_announced_limit(run: Run) -> Played:
     chance = site.chance
     nodes = list(site.nodes.values())
     end = _START + _SECONDS
-    _load_fully(site)
+    load_fully(site)
     site.run_for(_WARM_SECONDS)
     watts = int(site.dynamic_watts * chance.uniform(0.4, 0.9))
-    limit = _limit(site, watts, Period(_START, _SECONDS), chance.choice(_RAMPS))
+    limit = limit_over_floors(site, watts, Period(_START, _SECONDS), chance.choice(_RAMPS))
     nodes[0].receive_limits((limit,))
     for node in nodes[1:]:
         node.misses_limits = chance.random() < 0.1
@@ -56,7 +60,9 @@ def run_announced_limit(run: Run) -> Played:
     site.world.at(chance.uniform(_WARM_SECONDS, end), site.shift)
     site.run_until(_START)
     is_met = site.checker.bound_watts <= watts
-    verdicts = [verdict for node in nodes if (verdict := _verdict(node, watts)) is not None]
+    verdicts = [
+        verdict for node in nodes if (verdict := reports_limit_met(node, watts)) is not None
+    ]
     if not is_met and any(verdicts):
         site.checker.accuse("limit", f"{site.checker.bound_watts} W of {watts} W reported as met")
     over_seconds = 0.0
@@ -72,7 +78,7 @@ def run_announced_limit(run: Run) -> Played:
     }
 
 
-def _verdict(node: PowerNode, watts: int) -> bool | None:
+def reports_limit_met(node: PowerNode, watts: int) -> bool | None:
     """Whether the node reports the limit as met; None if a report would not use its record."""
     compliance = None if node.power is None else node.power.limit_compliance
     if compliance is None or abs(node.clock_error_seconds) > _CLOCK_ERRORS[0]:
@@ -124,12 +130,12 @@ def _arrival_seconds(run: Run) -> list[float]:
 
 def _cut(site: Site, delays: list[float]) -> float:
     """Return the seconds until a busy rack's caps are within a cut of its whole budget."""
-    _load_fully(site)
+    load_fully(site)
     site.run_for(_WARM_SECONDS)
     floors = site.operator.floors_watts
     began = site.world.now
     watts = int((1 - _CUT_RATIO) * (site.dynamic_watts + floors)) - floors
-    limits = (_limit(site, watts, Period(int(began), 3600)),)
+    limits = (limit_over_floors(site, watts, Period(int(began), 3600)),)
     for node, delay in zip(site.nodes.values(), delays, strict=True):
         node.relays_limits = False
         site.world.after(delay, node.receive_limits, limits)

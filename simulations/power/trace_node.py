@@ -14,7 +14,7 @@ from cluster.power.actuator import SETTLE_SECONDS, Actuator
 from cluster.power.rack_power import RackPower
 from cluster.status.model import NodeState
 from esnode.base.inputs.reserve import AUTO, Reserve
-from esnode.control.policy.serving_plan import _short_hold_gpus, plan_reserves
+from esnode.control.policy.serving_plan import plan_reserves, short_hold_gpus
 from esnode.drivers.limits.base import FoundDevices
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, SimulatedMeter
@@ -100,14 +100,15 @@ class TraceGpus:
         limit = self.limits_watts[index]
         return min(demand, limit), demand > limit
 
-    def _inlet_watts(self) -> float:
+    def inlet_watts(self) -> float:
+        """Return the node's true draw at its inlets."""
         gpu_watts = sum(map(math.ceil, self._draws_watts()))
         count = len(self._index)
         now = self._world.now
         return lagging_inlet_watts(gpu_watts, count, self._fans, now) + self.extra_watts
 
     def _feed_meter(self) -> None:
-        self._meter.record(self._inlet_watts(), self._world.now)
+        self._meter.record(self.inlet_watts(), self._world.now)
         self._world.after(_METER_SAMPLE_SECONDS, self._feed_meter)
 
     def discover(self) -> FoundDevices:
@@ -171,7 +172,7 @@ class TraceGpus:
             for at, limit in enumerate(readings)
         )
         meter = NodePower(
-            power_watts=self._meter.read(self._inlet_watts(), self._world.now),
+            power_watts=self._meter.read(self.inlet_watts(), self._world.now),
             source="simulated",
             is_estimated=False,
             age_seconds=_SNAPSHOT_AGE_SECONDS,
@@ -205,7 +206,8 @@ class TraceNode(CappingNode):
         estimator = self._link.estimator
         return None if estimator is None else estimator.tracker.feedback_source
 
-    def _calibrate(self, rest_watts: int | None) -> None:
+    def calibrate(self, rest_watts: int | None) -> None:
+        """Set the node's reserve, as a calibration would."""
         self._rest_watts = rest_watts
 
     def _stop_cleanly(self) -> None:
@@ -219,7 +221,7 @@ class TraceNode(CappingNode):
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
         # A real agent polls its devices before it hears a peer. This one would choose a cap first.
         if self._left_cap_watts is not None:
-            power._resume_cap(self._left_cap_watts)
+            power.resume_cap(self._left_cap_watts)
         self._left_cap_watts = None
         super()._attach(power, actuator)
 
@@ -252,7 +254,7 @@ class TraceNode(CappingNode):
                 workloads = list_workloads(snapshot, ())
                 draws = link.writer.devices.draws
                 draws.set_reserves(plan_reserves(snapshot, workloads, self.serving_reserve))
-                draws.set_short_holds(_short_hold_gpus(snapshot, workloads, self.serving_reserve))
+                draws.set_short_holds(short_hold_gpus(snapshot, workloads, self.serving_reserve))
             if self.exchange_state is not None and link.estimator is not None:
                 link.estimator.tracker.rack_sample = self.exchange_state(self._state(snapshot))
             self.alarms += link.observe(snapshot)

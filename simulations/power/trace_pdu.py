@@ -69,7 +69,7 @@ class TracePdu:
     @property
     def draw_watts(self) -> float:
         """The true draw behind the PDU."""
-        return self.other_watts + sum(node.gpus._inlet_watts() for node in self._nodes.values())
+        return self.other_watts + sum(node.gpus.inlet_watts() for node in self._nodes.values())
 
     def _sample(self) -> None:
         self._meter.record(self.scale * self.draw_watts, self._world.now)
@@ -113,7 +113,7 @@ class TracePdu:
         config = next((config for config in configs if is_rack_domain(config.domain_id)), None)
         total = tracker.update(nodes, config, now, own.name)
         if own.power is not None and total is not None:
-            own._carry_out(own.power.handle_metered_draw(total.draw(), own.now))
+            own.carry_out(own.power.handle_metered_draw(total.draw(), own.now))
         return sample_rack(total, nodes, own_id, configs, own.racks)
 
     def _deliver(self, sender: NodeId, state: NodeState) -> None:

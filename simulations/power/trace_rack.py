@@ -106,7 +106,7 @@ class TraceRack:
             )
             node.gpus = self._make_gpus(name, sensors, self.world.chance(f"sensors {slot}"))
             node.gang = self._gang(name)
-            node._calibrate(rest_watts)
+            node.calibrate(rest_watts)
             node.racks = self._racks
             node.peers = partial(
                 list, [node_id for node_id in public_keys if node_id != node.node_id]

@@ -61,10 +61,11 @@ def add_rack_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--budget", type=_watts, required=True, metavar="WATTS", help="such as 25000 or 25kW")
     option("--peak", type=_watts, metavar="WATTS", help="make the budget continuous, under a peak")
-    _add_meter_argument(parser)
+    add_meter_argument(parser)
 
 
-def _add_meter_argument(parser: argparse.ArgumentParser) -> None:
+def add_meter_argument(parser: argparse.ArgumentParser) -> None:
+    """Add the option that chooses the sensors' defects."""
     parser.add_argument(
         "--meter",
         type=_sensors,
@@ -190,8 +191,8 @@ def _job_scores(
 ) -> dict[str, object]:
     """Compare each job with static caps, or with tuned caps if esnode relies on a meter."""
     baseline = score.tuned_static_limits if is_metered else score.static_limits
-    speeds = score._jobs_percent(trace, limits)
-    static = score._jobs_percent(trace, baseline(trace, budget_watts))
+    speeds = score.jobs_percent(trace, limits)
+    static = score.jobs_percent(trace, baseline(trace, budget_watts))
     gains = {job: speed - static[job] for job, speed in speeds.items()}
     return {
         "jobs_percent": speeds,

@@ -70,7 +70,7 @@ def work_percent(trace: DemandTrace, limits: Limits, curve: Points = DEFAULT) ->
     return 100 * sum(done.values()) / sum(possible.values()) if possible else None
 
 
-def _jobs_percent(
+def jobs_percent(
     trace: DemandTrace, limits: Limits, curve: Points = H100_TRAINING
 ) -> dict[str, float]:
     """Return the speed of each job that has work, in percent of uncapped."""

@@ -15,7 +15,7 @@ from simulations.power.site_operator import Domain
 from simulations.power.trace_rack import TraceSite
 from simulations.replay import demand
 from simulations.replay import demand_score as score
-from simulations.replay.demand import _add_meter_argument
+from simulations.replay.demand import add_meter_argument
 from simulations.replay.site_file import SiteLayout, read_site
 
 
@@ -24,7 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--site", type=Path, required=True, metavar="SITE.toml", help="racks and domains")
     option("--fixed-racks", action="store_true", help="give each rack its equal part instead")
-    _add_meter_argument(parser)
+    add_meter_argument(parser)
     demand.add_output_arguments(parser)
 
 
@@ -64,7 +64,7 @@ def evaluate(
     run = TraceSite(trace, domains, site.nodes, seed=seed, sensors=sensors)
     limits = run.play(progress)
     nodes = run.nodes.values()
-    ratios = [_ratios(trace, limits, site, domain) for domain in site.domains.values()]
+    ratios = [domain_ratios(trace, limits, site, domain) for domain in site.domains.values()]
     minute_ratios = [ratio for _, ratio in ratios if ratio is not None]
     messages_per_node = sum(node.sent_total for node in nodes) / len(nodes)
     return {
@@ -100,7 +100,7 @@ def _fixed_racks(site: SiteLayout) -> list[Domain]:
     return fixed
 
 
-def _ratios(
+def domain_ratios(
     trace: DemandTrace, limits: Sequence[Sequence[int]], site: SiteLayout, domain: Domain
 ) -> tuple[float, float | None]:
     """Return a domain's highest limits and highest minute, each relative to its bound."""

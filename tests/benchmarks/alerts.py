@@ -14,7 +14,7 @@ from pathlib import Path
 
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.status.conditions import Condition
-from esnode.cli.cluster.alerts import _render
+from esnode.cli.cluster.alerts import render
 from esnode.federation.status.document import ReportedNodeState
 from esnode.sdk.alerts import list_alerts
 from esnode.views.text.cluster_text import plain
@@ -40,7 +40,7 @@ def cluster_of(count):
 
 def list_seconds(snapshot):
     began = time.process_time()
-    _render(list_alerts(json.loads(json.dumps(describe_cluster(snapshot)))), [], plain)
+    render(list_alerts(json.loads(json.dumps(describe_cluster(snapshot)))), [], plain)
     return time.process_time() - began
 
 

@@ -65,7 +65,7 @@ def replay(case):
 
 def job_speeds(trace, methods):
     """Yield each job's speed on the H100 curve, under the limits of each method."""
-    speeds = [demand_score._jobs_percent(trace, limits) for limits in methods]
+    speeds = [demand_score.jobs_percent(trace, limits) for limits in methods]
     for job in speeds[0]:
         yield [by_job[job] for by_job in speeds]
 

@@ -93,8 +93,8 @@ def measure_defect(folder, stack, source, defect):
     is_held = max(map(sum, played.limits)) <= demand_score.pool_watts(rack.trace, budget)
     for machine in rack.machines.values():
         machine.disk.delay(0)
-    speeds = demand_score._jobs_percent(rack.trace, played.limits)
-    static = demand_score._jobs_percent(rack.trace, demand_score.static_limits(rack.trace, budget))
+    speeds = demand_score.jobs_percent(rack.trace, played.limits)
+    static = demand_score.jobs_percent(rack.trace, demand_score.static_limits(rack.trace, budget))
     worst = min(speeds, key=lambda job: speeds[job] - static[job])
     print(
         f"{defect}: work {demand_score.work_percent(rack.trace, played.limits):.1f}, static caps "

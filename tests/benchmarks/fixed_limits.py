@@ -11,8 +11,8 @@ from cluster.power.ledger.commands import Slot
 from cluster.power.ledger.layout import Layout
 from esnode.drivers.simulated.parts import H100
 from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.forecast.model import DemandStep, GpuDemand, MeterLine, NodeDemand, _fixed_limits
-from esnode.power.forecast.rack import _shared_and_metered_watts, without_reserves
+from esnode.power.forecast.model import DemandStep, GpuDemand, MeterLine, NodeDemand, fixed_limits
+from esnode.power.forecast.rack import shared_and_metered_watts, without_reserves
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import node_watts
@@ -39,8 +39,8 @@ def fixed_limit_budget(trace, limit_watts):
 
 def _best_limit(nodes, budget_watts):
     peak_watts = int(PEAK_RATIO * budget_watts)
-    bounds = _shared_and_metered_watts(layout_of(nodes), budget_watts, peak_watts)
-    return min(_fixed_limits(list(nodes.values()), *bounds, knows_demand=True))
+    bounds = shared_and_metered_watts(layout_of(nodes), budget_watts, peak_watts)
+    return min(fixed_limits(list(nodes.values()), *bounds, knows_demand=True))
 
 
 def layout_of(nodes):

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import trio
 
 from cluster.base.structs import replace
-from esnode.agent.api.minute_history import MinuteHistoryApi, _Options
+from esnode.agent.api.minute_history import MinuteHistoryApi, Options
 from esnode.config import Config
 from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
 from esnode.model.domain_draw import Load, add_loads
@@ -63,7 +63,7 @@ def main():
         print(f"after {DAYS} days: {size / 2**20:.1f} MiB, and {core_ratio:.4%} of a core")
 
         api = MinuteHistoryApi(recorder, SimpleNamespace(), clock)
-        week = _Options(metric="gpu_*,node_*", seconds=7 * 86_400)
+        week = Options(metric="gpu_*,node_*", seconds=7 * 86_400)
         for name, query in {
             "a node": lambda: api._series(week),
             "a rack": api._highest_draws,

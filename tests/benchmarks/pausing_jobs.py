@@ -86,8 +86,8 @@ def measure(rack, peak_watts):
     played = rack.play()
     trace = rack.trace
     baseline = demand_score.tuned_static_limits if peak_watts else demand_score.static_limits
-    speeds = demand_score._jobs_percent(trace, played.limits)
-    static = demand_score._jobs_percent(trace, baseline(trace, BUDGET_WATTS))
+    speeds = demand_score.jobs_percent(trace, played.limits)
+    static = demand_score.jobs_percent(trace, baseline(trace, BUDGET_WATTS))
     print("| Job | Static caps | esnode | Agent CPU |")
     for node in NODES:
         cpu_ratio = (cpu_seconds(rack.agents[node].pid) - before[node]) / trace.seconds[-1]

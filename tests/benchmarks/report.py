@@ -11,7 +11,7 @@ from statistics import fmean, median
 
 import trio
 
-from esnode.agent.api.report import _encode
+from esnode.agent.api.report import encode
 from esnode.insights.accounting.collector import collect_report
 from esnode.insights.accounting.store import FILE_NAME
 from esnode.insights.accounting.usage import UsageQuery
@@ -37,7 +37,7 @@ def report_seconds(own, peers):
     started = time.process_time()
     report = trio.run(collect_report, peers, own.recorder.page, UsageQuery())
     assert not report["unreachable"]
-    usage_table(json.loads(_encode(report)))
+    usage_table(json.loads(encode(report)))
     return time.process_time() - started
 
 

@@ -58,7 +58,7 @@ def job_speeds(trace, limits):
                     seconds=tuple(range(len(wanted))),
                     rows=tuple((one,) for one in wanted),
                 )
-                yield demand_score._jobs_percent(job, [[one] for one in allowed])[column.job]
+                yield demand_score.jobs_percent(job, [[one] for one in allowed])[column.job]
 
 
 def main():

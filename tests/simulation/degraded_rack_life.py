@@ -15,7 +15,7 @@ from esnode.drivers.simulated.machine import CLEAR, LimitSet
 from esnode.power.node.departure import Stop
 from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.hardware import Hardware
-from simulations.life.ignore_operations import _reload
+from simulations.life.ignore_operations import reload_entries
 from simulations.life.sandbox import patch
 from tests.simulation.cords_life import CordedRacks
 from tests.simulation.single_failure_life import BusyRack, site_lines
@@ -51,7 +51,7 @@ def lost_gpu(folder):
     assert "rack-condition-unmet" not in warning_codes(rack)  # the node has its own warning
 
     # Ignoring the node's conditions cannot hide a fault of the rack.
-    _reload(rack.victim.agent, "gpu_fault,failed_source,stalled_source")
+    reload_entries(rack.victim.agent, "gpu_fault,failed_source,stalled_source")
     rack.wait(20)
     assert "rack-condition-unmet" in warning_codes(rack)
 

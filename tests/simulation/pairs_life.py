@@ -47,10 +47,10 @@ from tests.simulation.pair_disturbances import (
 )
 from tests.simulation.row_life import SEED
 from tests.simulation.single_failure_life import (
-    _time_out_hung_calls,
     physical_site,
     site_lines,
     speed,
+    time_out_hung_calls,
 )
 
 NODE_BUDGET_WATTS, NODE_PEAK_WATTS = 2875, 3600
@@ -99,7 +99,7 @@ class Rack(CordedRacks):
         if "fans" in names:
             set_uncapped_load(COOL_WATTS)
         install_meters()
-        _time_out_hung_calls()
+        time_out_hung_calls()
         for number in range(1, 5 if mode == "wired" else 3):
             life.add(f"n{number}", "r01")
         if {"pdu", "pdu-lost"} & names:

@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import fmean
 
 from cluster.migration import policy
-from esnode.cli.demo.gain import _work
+from esnode.cli.demo.gain import work
 from esnode.jobs.cluster.evacuation import power_gain
 from simulations.life.cluster import Cluster
 from simulations.life.defect_operations import stall_driver
@@ -67,7 +67,7 @@ class Racks(Row):
     def speeds(self, *names):
         machines = (self.life.servers[name].hardware.machine for name in names)
         return [
-            _work(gpu, machine.inlet_celsius)
+            work(gpu, machine.inlet_celsius)
             for machine in machines
             for gpu in machine.gpus
             if gpu.load.ratio

@@ -180,7 +180,7 @@ class BusyRack(CordedRacks):
             case "lost-gpu":
                 self.inject(LOST)
             case "hung-gpu":
-                _time_out_hung_calls()
+                time_out_hung_calls()
                 self.inject(HANG)
             case "shutdown" | "reboot":
                 self.victim.stop(Stop.MACHINE)
@@ -219,7 +219,7 @@ class BusyRack(CordedRacks):
                     yield name, gpu
 
 
-def _time_out_hung_calls():
+def time_out_hung_calls():
     """Make calls to a hung GPU fail at once, as if they had timed out.
 
     The simulation has no threads in which they could block.

@@ -16,12 +16,12 @@ from tests.benchmarks.breakers.caps import Room, best_caps
 from tests.benchmarks.breakers.measures import ROUNDING_RATIO, binding_ratios, even_racks, measure
 
 SEEDS = range(1, 101)
-CONNECTED_PHASES = busway._connected_phases
+CONNECTED_PHASES = busway.connected_phases
 DEFECTS = {
     "supplies never fail": (electrical, "spare_count", lambda wiring, cords: 0),
     "phases are not rotated": (
         busway,
-        "_connected_phases",
+        "connected_phases",
         lambda wiring: CONNECTED_PHASES(replace(wiring, lines=tuple(sorted(wiring.lines)))),
     ),
     "a busway ignores its racks' power factor": (busway, "_derated", lambda breaker, _: breaker),

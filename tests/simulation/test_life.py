@@ -17,7 +17,7 @@ import pytest
 from simulations.__main__ import main
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS, Operation
-from simulations.life.steps import _due_steps, _opening_steps, draw_steps
+from simulations.life.steps import draw_steps, due_steps, opening_steps
 from tests.support.harness.agent.forked_commands import run_life
 from tests.support.harness.slow_cases import seeds, slow_cases
 
@@ -423,7 +423,7 @@ def test_drawn_life_detects_mutant(mutant):
 def test_every_operation_is_due_within_20_seeds(first):
     seeds = range(first, first + 20)
 
-    due = {step[0] for seed in seeds for step in (*_opening_steps(seed), *_due_steps(seed))}
+    due = {step[0] for seed in seeds for step in (*opening_steps(seed), *due_steps(seed))}
 
     assert due == OPERATIONS.keys()
 

@@ -10,7 +10,7 @@ from esnode.drivers.simulated.sensors import IDEAL
 from simulations.power.node import SETTLE_SECONDS
 from simulations.power.runner import RunRequest, play
 from simulations.power.site import Site
-from simulations.power.temporary_limits import _limit, _load_fully, _verdict
+from simulations.power.temporary_limits import limit_over_floors, load_fully, reports_limit_met
 from tests.support.harness.slow_cases import seeds
 
 START, END = 40, 60
@@ -20,14 +20,14 @@ def limited_site(ratio=0.7, **options):
     site = Site(4, 1, loss_ratio=0.0, **options)
     for machine in site.machines:  # a node that dies with a noisy meter leaves its share unused
         machine.set_sensors(IDEAL, machine.sensor_rng)
-    _load_fully(site)
+    load_fully(site)
     site.run_for(25.0)  # under a peak, the nodes first have to learn their meters
     watts = int(ratio * site.dynamic_watts)
     return (
         site,
         list(site.nodes.values()),
         watts,
-        (_limit(site, watts, Period(START, END - START)),),
+        (limit_over_floors(site, watts, Period(START, END - START)),),
     )
 
 
@@ -64,7 +64,7 @@ def test_limit_is_reported_unmet_if_the_nodes_that_missed_it_hold_too_much():
     site.run_until(START)
 
     assert informed.machine.limit_watts == 0
-    assert _verdict(informed, watts) is False
+    assert reports_limit_met(informed, watts) is False
     assert informed.power.limit_compliance.unconfirmed == {node.node_id for node in others}
 
 

@@ -66,7 +66,7 @@ class FaultyRow(TraceSite):
         has_draws = isinstance(message, RackReport)
         racks = {self._racks[sender], self._racks[to]}
         self.has_borrowed = (
-            self.has_borrowed or self.nodes[sender].power._regulation.pooled_excess_watts > 0
+            self.has_borrowed or self.nodes[sender].power.regulation.pooled_excess_watts > 0
         )
         for delay in self._delays(has_draws, racks):
             self.world.after(delay, super().send, sender, to, datagram)
@@ -86,7 +86,7 @@ class FaultyRow(TraceSite):
         """
         limits = self.play()
         for name, domain in self._layout.domains.items():
-            caps_ratio, minute_ratio = site._ratios(self._trace, limits, self._layout, domain)
+            caps_ratio, minute_ratio = site.domain_ratios(self._trace, limits, self._layout, domain)
             assert caps_ratio <= 1, name
             assert minute_ratio <= 1, name
         return limits
@@ -159,7 +159,7 @@ def test_limit_on_the_borrowers_rack_holds_while_other_racks_have_room(is_mean):
     first = 10 * (WAKE_SECONDS + 5)
     later = replace(trace, seconds=trace.seconds[first:], rows=trace.rows[first:])
     limited = rack._replace(budget_watts=watts, peak_watts=rack.peak_watts if is_mean else None)
-    assert max(site._ratios(later, limits[first:], layout, limited)) <= 1
+    assert max(site.domain_ratios(later, limits[first:], layout, limited)) <= 1
 
 
 @pytest.mark.slow

@@ -58,7 +58,7 @@ class ServerRack(TraceRack):
 
     def send(self, sender, to, datagram):
         message = datagram[1] if isinstance(datagram, tuple) else datagram
-        self.has_borrowed |= self.nodes[sender].power._regulation.pooled_excess_watts > 0
+        self.has_borrowed |= self.nodes[sender].power.regulation.pooled_excess_watts > 0
         for delay in self._delays(message):
             self.world.after(delay, super().send, sender, to, datagram)
 

@@ -148,7 +148,7 @@ class DomainConfig:
         resets = (record for record in self.retired if record.reset_tokens is not None)
         return max(resets, key=lambda record: record.epoch, default=None)
 
-    def _floor_raises(self) -> dict[NodeId, int]:
+    def floor_raises(self) -> dict[NodeId, int]:
         """Return the watts that the pending change adds to each node's floor.
 
         Empty if several are pending, because one could be committed and another cancelled.
@@ -213,7 +213,7 @@ class DomainConfig:
             for slot in self.layout.usable_slots
         )
 
-    def _node_floor_watts(self, node_id: NodeId) -> int | None:
+    def node_floor_watts(self, node_id: NodeId) -> int | None:
         """Return the floor that a node's slot covers, at the node's inlet; None without a slot."""
         floors = (slot.floor_watts for slot in self.slots if slot.node_id == node_id)
         floor_watts = min(floors, default=None)

@@ -154,11 +154,12 @@ def read_fallbacks(
     for domain_id, domain_records in by_domain.items():
         latest = (by_hash[signed.hash] for signed in history.latest(domain_records))
         # None is a removal, which yields to any concurrent fallback.
-        fallbacks[domain_id] = _lowest(list(filter(None, latest)))
+        fallbacks[domain_id] = lowest_fallback(list(filter(None, latest)))
     return fallbacks
 
 
-def _lowest(concurrent: list[Fallback]) -> Fallback | None:
+def lowest_fallback(concurrent: list[Fallback]) -> Fallback | None:
+    """Merge concurrent fallbacks into one that is no higher than any of them."""
     if not concurrent:
         return None
     lowest = min(

@@ -253,7 +253,7 @@ class Ledger:
         return state.is_open and state.frozen is None and account.is_trusted and not is_busy
 
     @property
-    def _is_opening(self) -> bool:
+    def is_opening(self) -> bool:
         """Whether the entry that opens the account is on its way to the disk."""
         return self._account.pending_state.is_open and not self._account.state.is_open
 
@@ -399,7 +399,7 @@ class Ledger:
             version = account.state.version
             if account.pending_state.complied != version and account.configured_version == version:
                 account.persist(Complied(version=version))
-        if account.state.is_open and (is_settled or self._is_within_pending_floor):
+        if account.state.is_open and (is_settled or self.is_within_pending_floor):
             self._acknowledge_changes()
 
         if is_settled:
@@ -409,11 +409,11 @@ class Ledger:
         return account.drain()
 
     @property
-    def _is_within_pending_floor(self) -> bool:
+    def is_within_pending_floor(self) -> bool:
         """Whether the cap cannot be lowered, but a pending raise of the floor covers all of it."""
         if not self._transfers.is_refusing or self._config is None or self._bound_watts is None:
             return False
-        raise_watts = self._config._floor_raises().get(self._account.state.node_id)
+        raise_watts = self._config.floor_raises().get(self._account.state.node_id)
         return raise_watts is not None and self._bound_watts <= raise_watts
 
     def _acknowledge_changes(self) -> None:
@@ -422,7 +422,7 @@ class Ledger:
         state = self._account.state
         if config is None or config.changed_layout is None or not self._is_config_persisted:
             return
-        has_room = state.complied == state.version or self._is_within_pending_floor
+        has_room = state.complied == state.version or self.is_within_pending_floor
         # I5: the lower budget must be on disk, or a restart would restore the higher cap.
         is_persisted = has_room and state.version == self._account.configured_version
         if is_persisted and state.version.watts <= config.version.watts:

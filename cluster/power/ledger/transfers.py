@@ -35,7 +35,7 @@ CREDIT_REPORT_SECONDS = 5.0
 """How long credits are reported, so that peers do not count a completed transfer twice."""
 OUTBOX_MAX = 24
 """The most that fit in an account report, or in a closing statement for a full rack."""
-_LARGE_OUTBOX_MAX = 16
+LARGE_OUTBOX_MAX = 16
 """The most that fit in a closing statement of a domain with more members than a rack can have."""
 GRANT_COPIES = 2
 """Grants are idempotent; a duplicate costs one datagram, a loss half a second."""
@@ -72,7 +72,7 @@ class Transfers:
         """
         account = self._account
         is_rack_sized = len(account.state.members) <= SLOTS_MAX
-        outbox_max = OUTBOX_MAX if is_rack_sized else _LARGE_OUTBOX_MAX
+        outbox_max = OUTBOX_MAX if is_rack_sized else LARGE_OUTBOX_MAX
         open_count = len(account.reserved) + len(account.pending_state.outbox)
         # Only one transfer per recipient may be unacknowledged. Adding to a reservation takes no
         # further place in the outbox.

@@ -12,7 +12,7 @@ from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import ask_peers
 from esnode.jobs.cluster.queries.forwarding_wire import Reply
 from esnode.model.documents.cluster import ClusterStatus, MemberStatus
-from esnode.sdk.alerts import _is_abridged
+from esnode.sdk.alerts import is_abridged
 
 _NODES_MAX = 64
 """Per round. More nodes than this have more alerts than are sent one by one."""
@@ -43,7 +43,7 @@ class ConditionDetails:
         abridged = {
             NodeId.parse(node["id"]): node
             for node in status["nodes"]
-            if _is_abridged(node) and _has_warning(node)
+            if is_abridged(node) and _has_warning(node)
         }
         now = trio.current_time()
         details = {

@@ -25,9 +25,9 @@ _SECRET_CHARACTERS_MIN = 4
 def delivery_conditions(receivers: Sequence[Receiver]) -> Iterator[Condition]:
     """Yield a condition for each host to which the last delivery failed."""
     errors = {
-        receiver._host: receiver.error
+        receiver.host: receiver.error
         for receiver in receivers
-        if receiver.error and trio.current_time() - receiver._attempted_at < FAILURE_SECONDS
+        if receiver.error and trio.current_time() - receiver.attempted_at < FAILURE_SECONDS
     }
     for host, error in errors.items():
         yield Condition.of(ConditionKind.ALERT_UNDELIVERED, error[0].upper() + error[1:], host)
@@ -46,16 +46,16 @@ async def answer_test_request(
     rows: dict[Receiver, AlertTestResult] = {}
 
     async def test(receiver: Receiver) -> None:
-        _, answer = await receiver._deliver_some([alert])
-        url = receiver._configured_url
+        _, answer = await receiver.deliver_some([alert])
+        url = receiver.configured_url
         rows[receiver] = {
-            "host": receiver._host,
-            "format": receiver._format.name,
-            "is_recognized_by_answer": receiver._format is NTFY and not format_of(url),
+            "host": receiver.host,
+            "format": receiver.format.name,
+            "is_recognized_by_answer": receiver.format is NTFY and not format_of(url),
             "is_accepted": not answer.failure,
             "http_status": answer.status,
             "error": answer.failure or None,
-            "answer": _without_secrets(answer.text, receiver._url),
+            "answer": _without_secrets(answer.text, receiver.url),
         }
 
     async with trio.open_nursery() as nursery:

@@ -193,7 +193,7 @@ class AlertSender:
             return
 
         previous_error = self.receiver.error
-        accepted, _ = await self.receiver._deliver_some(list(map(self._notification, batch)))
+        accepted, _ = await self.receiver.deliver_some(list(map(self._notification, batch)))
         self._tracker.confirm(changes[:accepted])
         if is_resend_due and accepted == len(batch):
             self._resend_at = now + RESEND_SECONDS

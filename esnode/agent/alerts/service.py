@@ -40,7 +40,7 @@ class ClusterAlerts:
         self._details = ConditionDetails(peers)
         self._senders = [
             AlertSender(
-                receiver._configured_url,
+                receiver.configured_url,
                 receiver,
                 peers,
                 self._observe,

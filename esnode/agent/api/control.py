@@ -116,7 +116,7 @@ def _add_certificate_routes(app: App, cluster: ClusterService) -> None:
             "schema": "esnode.cluster_issuer/1",
             "racks": list(installed.rights.racks),
             "ends_at": utc_text(installed.rights.window.end_unix_seconds),
-            "warnings": cluster.renewer._expiry_warnings(installed),
+            "warnings": cluster.renewer.expiry_warnings(installed),
         }
         return json_response(document)
 

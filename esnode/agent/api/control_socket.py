@@ -92,21 +92,21 @@ def caller_of(connection: socket.socket) -> Caller:
 
 async def is_allowed(connection: socket.socket) -> bool:
     """Return whether the caller is a node operator; a failed group look-up denies access."""
-    return await _may_connect(caller_of(connection), GROUP)
+    return await may_connect(caller_of(connection), GROUP)
 
 
-async def _may_connect(caller: Caller, *groups: str) -> bool:
+async def may_connect(caller: Caller, *groups: str) -> bool:
     """Return whether the caller is privileged, or known to be in one of the groups."""
     if caller.is_privileged:
         return True
     try:
-        return await _is_member(caller, *groups)
+        return await is_member(caller, *groups)
     except UserLookupTimeout as error:
         log.warning("caller_unknown", uid=caller.uid, detail=str(error))
         return False
 
 
-async def _is_member(caller: Caller, *groups: str) -> bool:
+async def is_member(caller: Caller, *groups: str) -> bool:
     """Ask the user database, so that a removal from a group also applies to existing logins."""
     return await run_user_lookup(
         lambda: any(_is_in_group(caller.uid, caller.gid, group) for group in groups)

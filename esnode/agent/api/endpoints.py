@@ -20,9 +20,9 @@ from esnode.agent.api.certificate import Certificate, TlsUnusable
 from esnode.agent.api.control import make_control_app
 from esnode.agent.api.control_socket import (
     ControlSocketUnusable,
-    _may_connect,
     caller_of,
     close_control_socket,
+    may_connect,
     open_control_socket,
 )
 from esnode.agent.api.events import add_event_controls, add_event_views
@@ -94,14 +94,14 @@ class Endpoints:
     scheduler: "SchedulerService | None" = None
     add_views: Callable[[App], None] = lambda app: None
     """Adds further read-only routes to both endpoints."""
-    _add_controls: Callable[[App], None] = lambda app: None
+    add_controls: Callable[[App], None] = lambda app: None
     """Adds further routes to the control socket."""
-    _recorder: AccessRecorder = field(init=False)
+    recorder: AccessRecorder = field(init=False)
     _control_app: App = field(init=False)
     _forwarded: ForwardedRequests = field(init=False)
 
     def __post_init__(self) -> None:
-        self._recorder = AccessRecorder(self.cluster_service.events)
+        self.recorder = AccessRecorder(self.cluster_service.events)
         app = make_control_app(
             self.cluster_service, ClusterView(self.cluster_service), self.power, self.work
         )
@@ -125,11 +125,11 @@ class Endpoints:
         if self.calibrator is not None:
             add_calibration_controls(app, self.calibrator)
         self.add_views(app)
-        self._add_controls(app)
-        protect(app, Interface.SOCKET, self._recorder, self.cluster_service._wait_for_start)
+        self.add_controls(app)
+        protect(app, Interface.SOCKET, self.recorder, self.cluster_service.wait_for_start)
         self._control_app = app
         self._forwarded = serve_peers(
-            app, self.migration, self.cluster_service, recorder=self._recorder
+            app, self.migration, self.cluster_service, recorder=self.recorder
         )
 
     def make_server(self, config: Config) -> Server:
@@ -156,10 +156,10 @@ class Endpoints:
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=False)
         self._add_scheduler_routes(app, with_controls=False)
-        protect(app, Interface.TCP, self._recorder, self.cluster_service._wait_for_start)
-        self.cluster_service.rpc_handlers[READ] = partial(answer_read, app, recorder=self._recorder)
+        protect(app, Interface.TCP, self.recorder, self.cluster_service.wait_for_start)
+        self.cluster_service.rpc_handlers[READ] = partial(answer_read, app, recorder=self.recorder)
         served = with_name_rules(with_metrics(self.snapshots, app), self.audience.on_port)
-        return Server(served, certificate=_certificate(config))
+        return Server(served, certificate=certificate(config))
 
     def _add_scheduler_routes(self, app: App, *, with_controls: bool) -> None:
         if self.scheduler is None:
@@ -182,7 +182,7 @@ class Endpoints:
 
         Reports started once the socket listens, or when the first attempt fails or stalls.
         """
-        self._recorder.start_auditing(self.executor.audit_event)
+        self.recorder.start_auditing(self.executor.audit_event)
         attempted = trio.Event()
 
         async def report_started() -> None:
@@ -213,10 +213,10 @@ class Endpoints:
     async def _admit(self, connection: socket.socket) -> bool:
         """Return whether the caller has any role on the control socket."""
         caller = caller_of(connection)
-        if await _may_connect(caller, USERS_GROUP, GROUP):
+        if await may_connect(caller, USERS_GROUP, GROUP):
             return True
         origin = await origin_of({"state": {"caller": caller}}, Interface.SOCKET)
-        await self._recorder.record_refusal(origin, None)
+        await self.recorder.record_refusal(origin, None)
         return False
 
 
@@ -271,7 +271,8 @@ async def announce(
         task_status.started()
 
 
-def _certificate(config: Config) -> Certificate | None:
+def certificate(config: Config) -> Certificate | None:
+    """Load the configured TLS certificate; None without one."""
     if config.tls_certificate_path is None:
         return None
     try:

@@ -49,7 +49,7 @@ def add_event_views(app: App, watch: EventWatch) -> None:
         return json_response(GpuEventDetail(schema=SCHEMA, event=described, flight=flight))
 
 
-def _why_unusable(snapshot: Snapshot | None, prefix: str) -> str:
+def why_unusable(snapshot: Snapshot | None, prefix: str) -> str:
     """Return what the driver reports about the only GPU whose UUID starts with `prefix`."""
     if snapshot is None:
         return ""
@@ -70,7 +70,7 @@ def add_event_controls(
     @app.post("/v1/control/events/resolve")
     async def resolve_fault(request: Request) -> Response:
         gpu = required_string(await json_body(request), "gpu")
-        if reason := _why_unusable(latest(), gpu):
+        if reason := why_unusable(latest(), gpu):
             raise BadRequest(
                 f"{gpu[:60]} is still faulty: {reason}. The fault clears by itself after the "
                 "repair; see `esnode status`."

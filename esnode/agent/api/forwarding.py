@@ -22,7 +22,7 @@ from esnode.base.thread_pools import thread_pool
 from esnode.base.user_directory import name_of
 from esnode.control.audit.reader import entries_about
 from esnode.federation.peers import PeerRequestFailed
-from esnode.federation.service import ClusterService, _refusal_code
+from esnode.federation.service import ClusterService, refusal_code
 from esnode.jobs.cluster.queries.forwarding import FORWARD, ForwardedRequests, forward
 from esnode.jobs.cluster.queries.forwarding_wire import (
     Envelope,
@@ -55,7 +55,7 @@ def add_forwarding_routes(
         local_node = peers.own()
         if local_node is None:
             reason = peers.why_not_now()
-            return error_response(reason, 409, _refusal_code(reason))
+            return error_response(reason, 409, refusal_code(reason))
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
         document = await locate(workloads.job_table, local_node, peers, text)
         document["caller"] = await name_of(request_caller(request).uid)

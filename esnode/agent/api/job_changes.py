@@ -84,10 +84,10 @@ async def change_many(
         changed = await _set_time_limits(workloads, select(), change.time_limit)
         detail = str(change.time_limit)
     elif change.priority is not None:
-        changed = await workloads._set_priorities(select(), change.priority)
+        changed = await workloads.set_priorities(select(), change.priority)
         detail = f"priority: {change.priority}"
     else:
-        changed = await workloads._cancel_all(select, by=by, reason=change.cancel or "")
+        changed = await workloads.cancel_all(select, by=by, reason=change.cancel or "")
         detail = "purpose: cancel"
         warning = None if await _are_stops_confirmed(workloads, changed) else STOP_UNCONFIRMED
     subject = f"{len(changed)} of the jobs of {owner.user or owner.uid} ({detail})"

@@ -109,7 +109,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         elif key is not None:
             job_id = job_id_of_key(f"key {request_caller(request).uid} {key}")
         job = await workloads.submit(spec, await owner_of(request_caller(request)), job_id)
-        _set_job_subject(request, job)
+        set_job_subject(request, job)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(workloads.wait_for_backup, job)
             nursery.start_soon(workloads.deps.wait_for_queue)
@@ -138,7 +138,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         by = await authorize(request, job.owner)
         reason = required_string(body, "reason") if body.get("reason") else "asked to stop"
         await workloads.stop(job.id, purpose, by=by, reason=reason)
-        _set_job_subject(request, job, f"purpose: {purpose}")
+        set_job_subject(request, job, f"purpose: {purpose}")
         document = describe_job(workloads.view(job.id))
         if not await workloads.deps.confirm_stop(job):
             document["stop_warning"] = _job_changes.STOP_UNCONFIRMED
@@ -154,7 +154,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         if not may_restart:
             await files.check_resumable(job)
         await workloads.resume(job.id, by=by, may_restart=may_restart)
-        _set_job_subject(request, job)
+        set_job_subject(request, job)
         return json_response(describe_job(workloads.view(job.id)))
 
     _add_queue_changes(app, workloads)
@@ -170,7 +170,7 @@ def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
         if type(priority) is not int or not 0 <= priority <= PRIORITY_MAX:
             raise BadRequest(f"priority: must be a whole number from 0 to {PRIORITY_MAX}")
         await workloads.set_priority(job.id, priority)
-        _set_job_subject(request, job, f"priority: {priority}")
+        set_job_subject(request, job, f"priority: {priority}")
         return json_response(describe_job(workloads.view(job.id)))
 
     @app.post("/v1/jobs/{job}/time-limit")
@@ -178,7 +178,7 @@ def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         change = await _job_changes.set_time_limit(request, workloads, job.id)
-        _set_job_subject(request, job, change)
+        set_job_subject(request, job, change)
         return json_response(describe_job(workloads.view(job.id)))
 
     @app.post("/v1/jobs/{job}/change-many")
@@ -197,7 +197,7 @@ def _add_file_and_log_routes(
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         is_deleted = await files.delete(job.id)
-        _set_job_subject(request, job)
+        set_job_subject(request, job)
         return json_response(
             JobFileDeletion(schema=_job_files.SCHEMA, job=job.id, is_deleted=is_deleted)
         )
@@ -241,7 +241,8 @@ def _add_file_and_log_routes(
         return json_response(document)
 
 
-def _set_job_subject(request: Request, job: Job, *details: str) -> None:
+def set_job_subject(request: Request, job: Job, *details: str) -> None:
+    """Name the job that a request concerns, for the access log."""
     set_subject(request, f"{job.name} ({', '.join((job.id, *details))})", job.id)
 
 

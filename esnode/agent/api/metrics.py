@@ -35,7 +35,7 @@ async def answer_metrics(snapshots: SnapshotCache, scope: Scope, send: Send) -> 
         await _send_text(send, 503, b"the agent is stopping\n")
         return
     if _header(scope, b"x-prometheus-scrape-timeout-seconds"):  # not sent by curl or the console
-        snapshots._record_scrape()
+        snapshots.record_scrape()
     is_openmetrics = wants_openmetrics(_header(scope, b"accept"))
     is_gzip = wants_gzip(_header(scope, b"accept-encoding"))
     body = cached.exposition.body(

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, TypedDict
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from esnode.agent.api.access.requests import set_unchanged
-from esnode.agent.api.jobs import _set_job_subject, authorize, id_of, owner_of, request_caller
+from esnode.agent.api.jobs import authorize, id_of, owner_of, request_caller, set_job_subject
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string
 from esnode.agent.api.responses import error_response, json_response
 from esnode.agent.api.web import App, Request, Response
 from esnode.base.inputs.names import fold_name
 from esnode.federation.peers import PeerRequestFailed
-from esnode.federation.service import _refusal_code
+from esnode.federation.service import refusal_code
 from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move, plan_drain
 from esnode.jobs.cluster.queries.document import (
     MOVES_SCHEMA,
@@ -99,7 +99,7 @@ def add_migration_views(
                 is_all=is_all, rack=_rack_of(request)
             )
         except PeerRequestFailed as failed:
-            return error_response(str(failed), 409, _refusal_code(str(failed)))
+            return error_response(str(failed), 409, refusal_code(str(failed)))
         return json_response(describe_cluster_jobs(listing))
 
     @app.get("/v1/cluster/job-limits")
@@ -167,7 +167,7 @@ def add_migration_controls(
             effect = effect_of_move(workloads, job) if job.is_live and not refusal else None
             return json_response(describe_options(job.id, options, refusal, effect=effect))
         migration = await migration_service.send(job, to, by=by)
-        _set_job_subject(request, job)
+        set_job_subject(request, job)
         return json_response(
             StartedMigrations(schema=MOVES_SCHEMA, migrations=[_describe(migration, workloads)])
         )
@@ -231,7 +231,7 @@ def add_migration_controls(
         try:
             return json_response(await migration_service.recovery.plan(nodes))
         except PeerRequestFailed as failed:
-            return error_response(str(failed), 409, _refusal_code(str(failed)))
+            return error_response(str(failed), 409, refusal_code(str(failed)))
 
     @app.get("/v1/jobs/{job}/whereabouts")
     async def whereabouts(request: Request) -> Response:

@@ -40,7 +40,9 @@ _HIGHEST_SECONDS = 30.0
 """How long the highest draws are reused. Finding them reads the whole week."""
 
 
-class _Options(msgspec.Struct):
+class Options(msgspec.Struct):
+    """The query parameters of the minute history's route."""
+
     metric: Annotated[str, msgspec.Meta(max_length=1000)] = "*"
     node: Annotated[str, msgspec.Meta(max_length=256)] = ""
     seconds: Annotated[int, msgspec.Meta(ge=1, le=_WEEK_SECONDS)] = 3600
@@ -72,14 +74,14 @@ class MinuteHistoryApi:
 
     async def answer_series(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve a peer's query."""
-        return json_parts(await self._series(msgspec.json.decode(request, type=_Options)))
+        return json_parts(await self._series(msgspec.json.decode(request, type=Options)))
 
     async def answer_highest(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve the highest draws that this node has recorded."""
         return json_parts(await self._highest_draws())
 
     async def _get_series(self, request: Request) -> Response:
-        options = parse_query(request, _Options)
+        options = parse_query(request, Options)
         try:
             parse_selectors(options.metric)
         except BadValue as error:
@@ -124,7 +126,7 @@ class MinuteHistoryApi:
         }
         return json_response(document)
 
-    async def _series(self, options: _Options) -> HistoryDocument:
+    async def _series(self, options: Options) -> HistoryDocument:
         # A step close to the sample interval would show jitter as gaps.
         step_ms = math.ceil(max(1000 * options.seconds / options.points, 1.25 * _MINUTE_MS))
         to_ms = round(1000 * self._unix_clock())
@@ -176,6 +178,6 @@ class MinuteHistoryApi:
         return found, recorder.stats().error or None
 
 
-def _reducer(name: str) -> formats._Reduce:
+def _reducer(name: str) -> formats.Reduce:
     """A mean of several minutes would hide an overload, and show a budget that was never set."""
-    return max if name in highest.METRICS else formats._mean
+    return max if name in highest.METRICS else formats.mean_of

@@ -25,7 +25,7 @@ def wants_openmetrics(accept: str) -> bool:
     return openmetrics > 0 and openmetrics >= text
 
 
-def _wants_html(accept: str) -> bool:
+def wants_html(accept: str) -> bool:
     """Whether the client asks for HTML by name, as browsers do. ``*/*`` does not count."""
     parts = (part.partition(";") for part in accept.split(","))
     qualities = {media.strip().lower(): _quality(parameters) for media, _, parameters in parts}

@@ -12,7 +12,7 @@ from esnode import __version__
 from esnode.agent.api.auth import AuthMiddleware, AuthPolicy
 from esnode.agent.api.cluster import add_cluster_routes
 from esnode.agent.api.jobs import add_job_controls, add_job_views
-from esnode.agent.api.negotiate import _wants_html
+from esnode.agent.api.negotiate import wants_html
 from esnode.agent.api.orchestrator import add_orchestrator_routes
 from esnode.agent.api.power import add_power_routes
 from esnode.agent.api.responses import error_response, json_response
@@ -92,7 +92,7 @@ def make_app(
 
     @app.get("/")
     async def index(request: Request) -> Response:
-        is_browser = _wants_html(request.headers.get("Accept", ""))
+        is_browser = wants_html(request.headers.get("Accept", ""))
         if app.browser_route and (is_browser or "asset" in request.query_params):
             return await app.browser_route(request)
         return Response(INDEX, headers={"Vary": "Accept"}, media_type="text/plain")
@@ -142,7 +142,7 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
     @app.get("/healthz")
     async def healthz(request: Request) -> Response:
         age_seconds = _tick_age(snapshots)
-        if age_seconds is None or age_seconds > TICK_LATE_SECONDS + snapshots._rest_seconds:
+        if age_seconds is None or age_seconds > TICK_LATE_SECONDS + snapshots.rest_seconds:
             return json_response(Liveness(status="late", tick_age_seconds=age_seconds), 503)
         needs_nvml = request.query_params.get("nvml") in ("1", "true")
         if power is not None and needs_nvml and (reason := why_nvml_is_needed(power)):

@@ -31,7 +31,7 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
     @app.get("/v1/power/limits")
     async def limits(request: Request) -> Response:
         roster = cluster.running().peer.roster
-        document = describe_limits(roster.limit_log.limits, recorder._unix_seconds())
+        document = describe_limits(roster.limit_log.limits, recorder.unix_seconds())
         budgeted_domains = domain_configs_of(roster.log)
         for limit, signed in zip(document["limits"], roster.limit_log.limits, strict=True):
             limit["departures_unix_seconds"] = {
@@ -57,7 +57,7 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
         ]
         document: RecordedLimit = {
             "schema": "esnode.power_limit/1",
-            "now_unix_seconds": recorder._unix_seconds(),
+            "now_unix_seconds": recorder.unix_seconds(),
             "record": msgspec.to_builtins(matching[-1]) if matching else None,
         }
         return json_response(document)

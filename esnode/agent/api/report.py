@@ -51,7 +51,7 @@ class ReportApi:
             if cut_off:
                 report["unreachable"]["the other nodes"] = cut_off
             body = await trio.to_thread.run_sync(
-                _encode, report, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                encode, report, abandon_on_cancel=True, limiter=thread_pool(__name__)
             )
         return Response(body, media_type="application/json")
 
@@ -67,7 +67,7 @@ class ReportApi:
         return await self._recorder.page(query) if self._recorder else UsagePage(error=_OFF)
 
 
-def _encode(report: "Report") -> bytes:
+def encode(report: "Report") -> bytes:
     """Encode row by row: one long call would hold the interpreter lock, and delay power control."""
     rows = [msgspec.Raw(msgspec.json.encode(row)) for row in report["rows"]]
     return msgspec.json.encode({**report, "rows": rows})

@@ -118,7 +118,7 @@ class Server:
         )
         state = self._state_of(connection)
         self._open[connection] = http
-        self._owners[connection] = getattr(state.get("caller"), "uid", _client_key(client))
+        self._owners[connection] = getattr(state.get("caller"), "uid", client_key(client))
         try:
             if evicted is not None:
                 del self._open[evicted]
@@ -171,7 +171,7 @@ class Server:
 
 
 @lru_cache(maxsize=2 * CONNECTIONS_MAX)
-def _client_key(client: Client) -> str:
+def client_key(client: Client) -> str:
     """Identify a client by its IPv4 address or IPv6 /64, since a host can use a whole /64."""
     host = "" if client is None else client[0].partition("%")[0]
     if ":" not in host:

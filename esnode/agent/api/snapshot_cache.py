@@ -72,9 +72,9 @@ class SnapshotCache:
         self.latest: CachedSnapshot | None = None
         self.posted_at_seconds: float | None = None
         """When the latest tick was posted, by trio's clock."""
-        self._rest_seconds = 0.0
+        self.rest_seconds = 0.0
         """How much later than usual the next tick may come, because the agent rests."""
-        self._scraped_at_seconds: float | None = None
+        self.scraped_at_seconds: float | None = None
         """When Prometheus last scraped the agent, by trio's clock."""
         self.is_closed = False
         self.event_clients = 0
@@ -93,17 +93,19 @@ class SnapshotCache:
         if self.latest is not None:
             self.latest.withdraw_metrics()
         self.latest = cached
-        self._rest_seconds = 0.0
+        self.rest_seconds = 0.0
         self.posted_at_seconds = trio.current_time()
         changed = self._changed
         self._changed = trio.Event()
         changed.set()
 
-    def _expect_rest(self, seconds: float) -> None:
-        self._rest_seconds = seconds
+    def expect_rest(self, seconds: float) -> None:
+        """Record how long the collectors will rest before their next round."""
+        self.rest_seconds = seconds
 
-    def _record_scrape(self) -> None:
-        self._scraped_at_seconds = trio.current_time()
+    def record_scrape(self) -> None:
+        """Record that the metrics were scraped just now."""
+        self.scraped_at_seconds = trio.current_time()
 
     def close(self) -> None:
         """Wake all readers for shutdown."""

@@ -194,7 +194,8 @@ class App:
         )
         return route
 
-    def _set_guard(self, guard: Callable[[str, Route, Request], Awaitable[Response]]) -> None:
+    def set_guard(self, guard: Callable[[str, Route, Request], Awaitable[Response]]) -> None:
+        """Set the function that authorizes each request, and then runs its route."""
         self._guard = guard
 
     async def _run_route(self, path: str, route: Route, request: Request) -> Response:

@@ -184,7 +184,7 @@ class Components:
                 risk_scores=self._risk_scores,
                 emit=self.emitter("policy"),
                 scheduler=self.scheduler,
-                _receivers=self.insights._receivers,
+                receivers=self.insights.receivers,
             )
         )
         self.job_limits = JobLimits(

@@ -117,8 +117,8 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
     speeds = SpeedMonitor(work.inventory, migration.scheduler.curves, components.state_folder)
     clocks = ClockCheck(
         ClusterPeers(components.cluster, components.state_folder),
-        power._record_clock_offset,
-        power.rack_state._limit_clock.record_lead,
+        power.record_clock_offset,
+        power.rack_state.limit_clock.record_lead,
     )
     components.cluster.rpc_handlers[CLOCK_RPC] = clocks.answer
     reboots = RebootMonitor(components.state_folder, power.read_boot_id, unix_seconds)
@@ -184,6 +184,6 @@ def _optional_controllers(components: Components) -> dict[str, Controller]:
 def _explain_missing_controllers(components: Components) -> None:
     """The routes of the controllers that need Linux stay, and report these errors."""
     advice = "; select a node with --socket ssh://NODE"
-    components.cluster._set_error(system.needs_linux("cluster membership") + advice)
+    components.cluster.set_error(system.needs_linux("cluster membership") + advice)
     components.power.error = system.needs_linux("power control") + advice
     components.work.error = system.needs_linux("job scheduling")

@@ -38,7 +38,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
         scheduler=components.scheduler,
         calibrator=components.calibrator,
         add_views=add_views,
-        _add_controls=components.insights._add_controls,
+        add_controls=components.insights.add_controls,
         releasing=GpuReleaseManager(
             components.hardware.access,
             components.state_folder,
@@ -46,7 +46,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
             components.emitter("gpu"),
         ),
     )
-    components.counters.requests_refused_total = endpoints._recorder.refusals_total
+    components.counters.requests_refused_total = endpoints.recorder.refusals_total
     return endpoints
 
 

@@ -95,7 +95,7 @@ def make_migration_service(
     checkpoint_receiver, checkpoint_sender, checkpoint_server = _checkpoint_transfer(
         config, work, local_scheduler, peers, state_folder
     )
-    inbound = _inbound(config, work, local_scheduler, peers, checkpoint_receiver, emit)
+    inbound = build_inbound(config, work, local_scheduler, peers, checkpoint_receiver, emit)
     # The ownership monitor and the recovery planner need each other, hence the late binding.
     recovery: RecoveryPlanner
     ownership = OwnershipMonitor(
@@ -224,7 +224,7 @@ def make_migration_service(
     cluster.rpc_handlers[CHECKPOINT_USER_RPC] = checkpoint_users.answer
     hooks = ClusterHooks(
         peers_job_with_checkpoint=checkpoint_users.find_on_peers,
-        excluded_gpus=partial(_excluded_gpus, monitor),
+        excluded_gpus=partial(excluded_gpus, monitor),
         why_held_back=migration.why_held_back,
         speed_elsewhere=scheduler.pace_elsewhere,
         power_shortfall=monitor.power_shortfall,
@@ -301,12 +301,12 @@ def _backups(
     return sender, planner
 
 
-def _excluded_gpus(monitor: ConditionMonitor) -> dict[str, str]:
+def excluded_gpus(monitor: ConditionMonitor) -> dict[str, str]:
     """Return the GPUs that get no new jobs, with the reason."""
     return {**monitor.heat.excluded_gpus(), **monitor.unusable_gpus()}
 
 
-def _inbound(
+def build_inbound(
     config: Config,
     workloads: WorkloadManager,
     local_scheduler: LocalScheduler,
@@ -314,6 +314,8 @@ def _inbound(
     receiver: CheckpointReceiver,
     emit_event: Callable[[str, JobId, str], None],
 ) -> InboundMigrations:
+    """Build the component that accepts migrating jobs."""
+
     def why_not_accepting() -> str:
         local_node = peers.own()
         if local_node and local_node.has_expired:

@@ -49,7 +49,7 @@ def node_conditions(
         if problem := controller.problem():
             yield Condition.of(ConditionKind.SERVICE_UNAVAILABLE, problem, name)
         yield from controller.conditions()
-    yield from components.insights._conditions()
+    yield from components.insights.conditions()
     yield from components.freeze_monitor.conditions()
     yield from components.fallback_recorder.conditions()
     yield from components.power.meters.conditions()

@@ -20,7 +20,7 @@ from esnode.config import Config
 from esnode.config.speed_curve import curve_points
 from esnode.drivers.base import DriverUnavailable
 from esnode.model.releases import Release
-from esnode.power.enforce.boot_records import _has_earlier_budget
+from esnode.power.enforce.boot_records import has_earlier_budget
 from esnode.power.enforce.budget_marker import BudgetMarker, marker_path
 from esnode.power.enforce.cap_writer import CapWriter, DeviceNotice
 from esnode.power.enforce.setter.remote import Setter
@@ -67,7 +67,7 @@ def make_power_controller(
             speed_curve=curve_points(config.power_speed_curve),
             is_diskless=config.hardware == "auto" and bool(ephemeral_reason(state_folder)),
             may_raise_limits=config.power_raise_limits,
-            may_be_workstation=_may_be_workstation(config, hardware, state_folder),
+            may_be_workstation=may_be_workstation(config, hardware, state_folder),
         ),
         gate=PowerGate(),
         ledger_store=LedgerStore(state_folder, lambda line: deps.alarm(line, is_standing=True)),
@@ -102,13 +102,13 @@ def make_marker(
     return BudgetMarker(path)
 
 
-def _may_be_workstation(config: Config, hardware: Hardware, state_folder: Path) -> bool:
+def may_be_workstation(config: Config, hardware: Hardware, state_folder: Path) -> bool:
     """Return whether the node may use a workstation's smaller reserve.
 
     That reserve covers only one CPU socket. A node that had a budget under an earlier version keeps
     its reserve, because a smaller one would raise its GPU limits after the upgrade.
     """
-    if _has_earlier_budget(state_folder / FOLDER):
+    if has_earlier_budget(state_folder / FOLDER):
         return False
     return hardware.is_simulated or _count_sockets(Path(config.sysfs_path)) <= 1
 

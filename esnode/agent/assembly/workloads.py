@@ -35,12 +35,12 @@ from esnode.power.node.controller import PowerController
 from esnode.power.node.dependencies import NoPowerHardware
 from esnode.power.node.held_back import is_fallback_binding, temporary_limit_of
 from esnode.power.node.view import (
-    _is_peak_binding,
     binding_domain_of,
+    is_peak_binding,
     observable_configs,
     throttle_watts_of,
 )
-from esnode.power.report.headroom import _Accounts, spare_watts
+from esnode.power.report.headroom import Accounts, spare_watts
 from esnode.telemetry.registry import Hardware
 
 
@@ -101,7 +101,7 @@ def make_workloads(
             job, workloads.job_table, workloads.snapshot, workloads.unix_now()
         ),
         binding_domain=partial(binding_domain_of, power),
-        is_peak_binding=partial(_is_peak_binding, power),
+        is_peak_binding=partial(is_peak_binding, power),
         temporary_limit=partial(temporary_limit_of, power),
         is_fallback_binding=partial(is_fallback_binding, power),
         throttle_watts=partial(throttle_watts_of, power),
@@ -160,7 +160,7 @@ def _power_headroom(power: PowerController) -> PowerHeadroom:
     devices = power.hardware.devices
     now = power.now()
     lowest_watts = devices.lowest_watts
-    accounts = _Accounts(
+    accounts = Accounts(
         rows=power.rack_state.rows(now),
         domain_configs=observable_configs(power),
         view=power.governor.power.view(now),

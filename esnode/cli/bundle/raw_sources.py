@@ -69,7 +69,7 @@ def read_raw_sources(config: Config) -> dict[str, object]:
     if config.enable_gpu and config.hardware == "auto":
         sources["raw/nvidia-smi.txt"] = lambda: _PRIVATE_LINE.sub("", _run(NVIDIA_SMI))
     if config.enable_ipmi:
-        sources["raw/ipmitool.txt"] = partial(_read_bmc, ProcessRunner())
+        sources["raw/ipmitool.txt"] = partial(read_bmc, ProcessRunner())
     return {
         name: f"unavailable: {result}\n" if isinstance(result, Exception) else result
         for name, result in DeviceCalls(DEADLINE_SECONDS + 5).run(sources).items()
@@ -107,7 +107,7 @@ def _read_kernel_log(path: str) -> str:
     return "".join([line for line in lines if _HARDWARE_LINE.search(line)][-LOG_LINES_MAX:])
 
 
-def _read_bmc(run: Callable[[Sequence[str], float], ProcessOutcome]) -> str:
+def read_bmc(run: Callable[[Sequence[str], float], ProcessOutcome]) -> str:
     """Query the BMC as the agent does, fetching its sensor records only once."""
     transcripts = []
 

@@ -15,7 +15,7 @@ from esnode.cli.cluster.alert_test import send_test_alert
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED, wants_color
 from esnode.cli.shared.options import control_endpoint, exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.client import _problems_query
+from esnode.client import problems_query
 from esnode.client.routes import fetch
 from esnode.model.documents.cluster import Alert
 from esnode.model.routes.cluster import CLUSTER_STATUS
@@ -65,7 +65,7 @@ def alerts(ctx: click.Context, as_json: bool, severity: str, is_test: bool = Fal
     if is_test:
         send_test_alert(ctx, as_json=as_json)
     endpoint = query_endpoint(ctx)
-    query = None if as_json and severity == "info" else _problems_query()
+    query = None if as_json and severity == "info" else problems_query()
     status = fetch(endpoint, CLUSTER_STATUS, query=query)
     with parsing_response(endpoint.shown):
         has_socket = not (ctx.find_root().obj or {}).get("agent_url")
@@ -76,7 +76,7 @@ def alerts(ctx: click.Context, as_json: bool, severity: str, is_test: bool = Fal
         echo(json.dumps(document | {"alerts": listed}, indent=2))
     else:
         paint = colored if wants_color(ctx) else plain
-        echo_colored(_render(listed, document["incomplete_nodes"], paint))
+        echo_colored(render(listed, document["incomplete_nodes"], paint))
         if severity == "info" and (racks := status.get("summarized_racks")):
             echo(f"{len(racks):,} racks report no problem; --json lists their routine notices too.")
     if status["cluster"]["state"] == "isolated":
@@ -84,7 +84,7 @@ def alerts(ctx: click.Context, as_json: bool, severity: str, is_test: bool = Fal
     sys.exit(EXIT_DEGRADED if any(alert["severity"] != "info" for alert in listed) else 0)
 
 
-def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) -> str:
+def render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) -> str:
     """Render one row for each group of equal alerts, and the counts by severity."""
     # In a long list, alerts that differ only in the name of their place count as equal.
     is_long = len(listed) > TROUBLED_MAX

@@ -10,9 +10,9 @@ import click
 from esnode.cli.cluster.enrolment import default_node_name
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.options import (
-    _locked_identity_folder,
     exits_on_error,
     identity_folder,
+    locked_identity_folder,
     now_unix_seconds,
 )
 from esnode.cli.shared.remote import require_local_option
@@ -57,7 +57,7 @@ def auto_join(ctx: click.Context, invites: Path, rack_label: str) -> None:
     token = select_invite(
         invites, node, rack_label, may_found=True, now_unix_seconds=now_unix_seconds()
     )
-    with _locked_identity_folder(ctx) as folder:
+    with locked_identity_folder(ctx) as folder:
         save_stopped_node(folder, token, name)
     echo(f"Node {name} will join rack {invited_rack(token)} when its agent starts.")
 

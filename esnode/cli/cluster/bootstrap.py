@@ -17,18 +17,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base.members import RESPONDING_STATES
-from esnode.cli.cluster.enrolment import _warn_of_settings, default_node_name, request_join
+from esnode.cli.cluster.enrolment import default_node_name, request_join, warn_of_settings
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.fips import require_cluster_hash
 from esnode.cli.shared.linux_only import require_linux
 from esnode.cli.shared.options import (
-    _locked_identity_folder,
     as_owner_of,
     config_home,
     control_endpoint,
     exits_on_error,
     identity_folder,
     load_operator_folder,
+    locked_identity_folder,
     note,
     query_endpoint,
     state_folder,
@@ -156,7 +156,7 @@ def _enrol_first_node(
             joined = request_join(control_endpoint(ctx), token, node)
             is_running = True
         except AgentStopped:
-            with _locked_identity_folder(ctx) as folder:
+            with locked_identity_folder(ctx) as folder:
                 joined = save_stopped_node(folder, token, node)
             is_running = False
     except (AgentForbids, PeerFault, CredentialsError, StateUnusable, EsnodeError, SystemExit):
@@ -172,7 +172,7 @@ def _enrol_first_node(
             "node joined",
             code=EXIT_DEGRADED,
         )
-    _warn_of_settings(ctx, rack, is_running=is_running)
+    warn_of_settings(ctx, rack, is_running=is_running)
     return joined
 
 

@@ -78,7 +78,7 @@ def request_rejoin(endpoint: "AgentEndpoint") -> JoinResult:
     return fetch(endpoint, REJOIN, timeout_seconds=REQUEST_TIMEOUT_SECONDS)
 
 
-def _warn_of_settings(
+def warn_of_settings(
     ctx: click.Context, rack: str, seeds: Sequence[str] = (), *, is_running: bool
 ) -> None:
     """Warn of what would keep this machine from working as the member that it has become."""

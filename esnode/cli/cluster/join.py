@@ -10,20 +10,20 @@ from esnode.base.inputs.errors import BadDocument
 from esnode.base.inputs.files import read_file
 from esnode.cli.cluster.enrolment import (
     REQUEST_TIMEOUT_SECONDS,
-    _warn_of_settings,
     default_node_name,
     request_join,
     request_rejoin,
+    warn_of_settings,
 )
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.fips import require_cluster_hash
 from esnode.cli.shared.options import (
-    _locked_identity_folder,
     as_owner_of,
     confirm,
     control_endpoint,
     exits_on_error,
     identity_folder,
+    locked_identity_folder,
     locked_state_folder,
     note,
     state_folder,
@@ -123,7 +123,7 @@ def _join_with_token(ctx: click.Context, text: str, node: str | None) -> tuple[J
         with locked_state_folder(ctx):
             joined = save_stopped_node(folder, invite, name)
             is_running = False
-    _warn_of_settings(ctx, joined["node"]["rack"], invite.seeds, is_running=is_running)
+    warn_of_settings(ctx, joined["node"]["rack"], invite.seeds, is_running=is_running)
     return _with_approval_hint(joined, invite), is_running
 
 
@@ -153,7 +153,7 @@ def _rejoin(ctx: click.Context, node: str | None) -> tuple[JoinResult, bool]:
     except AgentStopped:
         if is_remote(ctx):
             raise
-        with _locked_identity_folder(ctx) as folder:
+        with locked_identity_folder(ctx) as folder:
             return save_stopped_return(folder), False
 
 
@@ -263,7 +263,7 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
                 "alternatively, pass the TOKEN of an invite"
             ) from None
         is_refused = False  # unknown until the agent starts
-        with _locked_identity_folder(ctx) as folder:
+        with locked_identity_folder(ctx) as folder:
             renewed = renew_stopped_node(folder, invite)
     if invite is not None and "node" in renewed and "admitted" in renewed:
         renewed = _with_approval_hint(renewed, invite)  # older agents omit both keys

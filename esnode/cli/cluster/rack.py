@@ -7,7 +7,13 @@ from typing import Any
 
 import click
 
-from esnode.cli.cluster.screen import StatusOptions, _verdicts, selected_rows, table_of, warnings
+from esnode.cli.cluster.screen import (
+    StatusOptions,
+    rack_verdicts,
+    selected_rows,
+    table_of,
+    warnings,
+)
 from esnode.cli.cluster.status import parse_status_options
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import exits_on_error, query_endpoint
@@ -45,7 +51,7 @@ def _render(document: RackDetail, options: StatusOptions) -> str:
     )
     rack_options = dataclasses.replace(options, columns=None, condition=None, order=None)
     blocks = [
-        _verdicts([document["rack"]], options.style),
+        rack_verdicts([document["rack"]], options.style),
         table_of([document["rack"]], RACK_COLUMNS, rack_options, is_asked=False),
         table_of(document["nodes"], NODE_COLUMNS, options, is_asked=True),
         warnings(document["warnings"], options.style),

@@ -27,12 +27,12 @@ from esnode.model.documents.cluster import (
 )
 from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text.cluster_text import (
-    _partial_count,
     cell_text,
     count,
     figure,
     find,
     long_watts,
+    partial_count,
     percent,
     quantity,
     short_duration,
@@ -50,9 +50,9 @@ from esnode.views.text.folding import (
 )
 from esnode.views.text.free_gpus import counts_text, is_partial_sum
 from esnode.views.text.freeze import freeze_line
-from esnode.views.text.power import _usable_prefix
+from esnode.views.text.power import usable_prefix
 from esnode.views.text.rows import RowT
-from esnode.views.text.site_tree import _fold_tree, indented_name, notes_of, overview_rows
+from esnode.views.text.site_tree import fold_tree, indented_name, notes_of, overview_rows
 from esnode.views.text.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.views.text.text import UNKNOWN, at_width, table
 from esnode.views.text.verdict import protection_counts, verdict_lines, work_lines, worst_work
@@ -100,10 +100,10 @@ def render(document: ClusterStatus, options: StatusOptions) -> str:
     if "summary" in options.parts:
         blocks.append(summary(document, options.style))
     if "summary" in options.parts and _only_verdict(document) is None:
-        blocks.append(_verdicts(document["racks"], options.style))
+        blocks.append(rack_verdicts(document["racks"], options.style))
     is_filtered = options.condition is not None  # an empty result is then reported
     if "racks" in options.parts and not is_filtered and (domains := overview_rows(document)):
-        blocks.append(_domains(domains, options.style))
+        blocks.append(domain_tree(domains, options.style))
     # An empty table of racks is shown only if the user has filtered that table alone.
     if "racks" in options.parts and (
         document["racks"] or (is_filtered and len(options.parts) == 1)
@@ -135,8 +135,8 @@ def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
     # Racks of which no node answers ("dark") come first, then those whose budget is not enforced
     # (grade C).
     troubled.sort(key=lambda rack: (rack["state"] != "dark", rack["power"].get("grade") != "C"))
-    verdicts = "" if _only_verdict(document) else _verdicts(document["racks"], style)
-    domains, domain_notes = _fold_tree(overview_rows(document), TROUBLED_MAX)
+    verdicts = "" if _only_verdict(document) else rack_verdicts(document["racks"], style)
+    domains, domain_notes = fold_tree(overview_rows(document), TROUBLED_MAX)
     healthy = [rack["id"] for rack in document["racks"] if rack["id"] not in subjects]
     rack_table = ""
     if troubled:
@@ -151,7 +151,7 @@ def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
         summary(document, style),
         verdicts,
         warnings(list(folded_warnings(all_warnings)), style),
-        "\n".join([_domains(domains, style), *domain_notes] if domains else domain_notes),
+        "\n".join([domain_tree(domains, style), *domain_notes] if domains else domain_notes),
         rack_table,
         views(document, style) if "views" in document else "",
         at_width("\n".join(filter(None, notes)), style.width),
@@ -166,7 +166,7 @@ def _only_verdict(document: ClusterStatus) -> RackVerdict | None:
     return racks[0].get("verdict") if is_whole else None
 
 
-def _verdicts(racks: Sequence[RackStatus], style: TableStyle) -> str:
+def rack_verdicts(racks: Sequence[RackStatus], style: TableStyle) -> str:
     """Render each rack's verdict or, of many racks, their counts and the worst jobs."""
     verdicts = {rack["id"]: rack["verdict"] for rack in racks if "verdict" in rack}
     if len(verdicts) <= _RACKS_SHOWN_MAX:
@@ -182,7 +182,7 @@ def _rack_verdict(rack: str, verdict: RackVerdict, style: TableStyle) -> str:
     return at_width("\n".join(lines), style.width)
 
 
-def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
+def domain_tree(domains: Sequence[SiteRow], style: TableStyle) -> str:
     """Render the tree of the budgets above racks."""
 
     def cells(domain: SiteRow) -> list[str]:
@@ -279,7 +279,7 @@ def _rack_power(document: ClusterStatus, verdict: RackVerdict, style: TableStyle
     """Render the power of a cluster that is one rack."""
     lines = list(verdict_lines(verdict, style.units, style.paint, with_work=False))
     power = document["cluster"]["power"]
-    if reporting := _partial_count(power["draw_watts"]):
+    if reporting := partial_count(power["draw_watts"]):
         lines.append(f"{reporting} nodes reporting")
     if stranded := figure(power["stranded_watts"]["value"]):
         watts = long_watts(stranded, style.units)
@@ -331,7 +331,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
 
     total = document["cluster"]["power"]["total_draw_watts"]
     draw = total["value"]
-    reporting = _partial_count(total)
+    reporting = partial_count(total)
     draw_text = quantity(total, lambda value: long_watts(value, style.units))
     parts = [f"at least {draw_text}" if reporting else draw_text]
     if is_known("budget_watts"):
@@ -354,7 +354,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     is_limited = any(find(rack, "verdict", "limit_watts") for rack in document["racks"])
     if is_known("usable_watts") and is_known("budget_watts"):
         reserved = f", {formatted('reserved_watts')} reserved" if is_known("reserved_watts") else ""
-        prefix = _usable_prefix(*(rack.get("verdict") for rack in document["racks"]))
+        prefix = usable_prefix(*(rack.get("verdict") for rack in document["racks"]))
         parts.append(f"{prefix}{formatted('usable_watts')} usable{reserved}")
     elif is_known("headroom_watts") and is_known("budget_watts") and not is_limited:
         parts.append(f"{formatted('headroom_watts')} left")

@@ -98,7 +98,7 @@ def status(
     Exit codes: 0 healthy, 1 degraded (see --fail-on), 2 usage error or no cluster, 3 agent
     unreachable, 4 permission denied, 5 partitioned from the rest of the cluster.
     """
-    from esnode.client import _problems_query
+    from esnode.client import problems_query
 
     with usage_errors():
         conditions = parse_conditions(fail_on)
@@ -110,10 +110,10 @@ def status(
         # A large cluster is faster to read if the nodes that will not be shown are left out.
         if node or options.may_fold or part in ("racks", "summary"):
             # Only the racks with problems are needed, and the node of --node if there is one.
-            query = _problems_query(*filter(None, [node]))
+            query = problems_query(*filter(None, [node]))
         elif rack := _ONE_RACK.fullmatch(looks["expression"] or ""):
             # The filter is `rack=NAME`, so that rack's nodes are needed even if they are healthy.
-            query = _problems_query(rack[1])
+            query = problems_query(rack[1])
     read = _reader(ctx, query, seconds_of("--timeout", timeout), options)
 
     def show(document: ClusterStatus, width: int | None) -> str:

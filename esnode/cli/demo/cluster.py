@@ -160,7 +160,7 @@ class DemoNode:
         except (AgentUnreachable, AgentRefused):
             return None
 
-    def _read(self, route: Route[_Document]) -> _Document | None:
+    def read(self, route: Route[_Document]) -> _Document | None:
         """As `ask`, for a declared route."""
         return cast("_Document | None", self.ask(route.target(), route.schema))
 
@@ -219,7 +219,7 @@ class DemoCluster:
         def poll() -> ClusterStatus | None:
             if not machine.is_running:
                 raise DemoFailed(f"{machine.name} did not start: {machine.last_log_line()}")
-            return machine._read(CLUSTER_STATUS)
+            return machine.read(CLUSTER_STATUS)
 
         document = wait_for(poll, START_SECONDS, f"{machine.name} does not answer")
         return next(str(node["address"]) for node in document["nodes"] if node["is_asked"])
@@ -236,7 +236,7 @@ class DemoCluster:
             for machine in self.machines:
                 if not machine.is_running:
                     raise DemoFailed(f"{machine.name} exited: {machine.last_log_line()}")
-            document = self.machines[0]._read(CLUSTER_STATUS)
+            document = self.machines[0].read(CLUSTER_STATUS)
             if document is None or not self._is_complete(document):
                 return None
             budgets = [rack["power"]["budget_watts"]["value"] for rack in document["racks"]]
@@ -256,7 +256,7 @@ class DemoCluster:
     def document(self) -> tuple[str, ClusterStatus] | None:
         """Return the name and cluster status of the first agent that responds."""
         for machine in self.machines:
-            if machine.is_running and (document := machine._read(CLUSTER_STATUS)) is not None:
+            if machine.is_running and (document := machine.read(CLUSTER_STATUS)) is not None:
                 return machine.name, document
         return None
 

@@ -21,10 +21,11 @@ Caption = Callable[[str], None]
 """Shows one line of narration in the console."""
 
 
-class _TerminalBuffer(io.StringIO):
+class TerminalBuffer(io.StringIO):
     """Holds output for the terminal, so writers must wrap it to the terminal's width."""
 
     def isatty(self) -> bool:
+        """Pretend to be a terminal."""
         return True
 
 
@@ -58,7 +59,7 @@ def demo_console(
     }
     process = subprocess.Popen(command, env=inherited_env, cwd=state_dir)
     closing = threading.Event()
-    output = _TerminalBuffer()
+    output = TerminalBuffer()
     main_thread = threading.get_ident()
 
     def interrupt_on_exit() -> None:

@@ -30,10 +30,11 @@ def gain_ratio(machines: Iterable[Path], static_ratio: float, since_seconds: flo
                 low = PARTS[gpu.part].limit_min_watts
                 high = PARTS[gpu.part].limit_max_watts
                 capped = replace(gpu, limit_in_force_watts=round(low + static_ratio * (high - low)))
-                done += _work(gpu, machine.inlet_celsius)
-                static += _work(capped, machine.inlet_celsius)
+                done += work(gpu, machine.inlet_celsius)
+                static += work(capped, machine.inlet_celsius)
     return done / static - 1 if static else None
 
 
-def _work(gpu: Gpu, inlet_celsius: float) -> float:
+def work(gpu: Gpu, inlet_celsius: float) -> float:
+    """Return the work that a GPU does at this inlet temperature, relative to full speed."""
     return gpu.load.ratio * (performance_ratio(gpu, operate(gpu, inlet_celsius)) or 0.0)

@@ -239,7 +239,7 @@ def _apply(session: Session, plan: Callable[[], Plan]) -> None:
 
 
 def _power(machine: DemoNode) -> NodePowerStatus | None:
-    return machine._read(NODE_POWER) if machine.is_running else None
+    return machine.read(NODE_POWER) if machine.is_running else None
 
 
 def _power_of(rack: str, machine: DemoNode) -> NodePowerStatus | None:

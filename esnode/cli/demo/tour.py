@@ -78,7 +78,7 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
         ) as demo:
             state_dir = demo.machines[0].folder
             echo(f"Watch it in a browser: {demo.machines[0].web_address}\n")
-            tour = _Tour(demo, folder, started)
+            tour = Tour(demo, folder, started)
             tour.create_budget()  # first, or the console would open on caps above the budget
             with demo_console(state_dir, "power", demo.operator_folder) as caption:
                 tour.run(caption)
@@ -127,7 +127,7 @@ def resumed_step(progress: list[tuple[str, int]]) -> int:
     return resumed
 
 
-class _Tour:
+class Tour:
     """The steps of the demo, on a cluster whose agents have started.
 
     `create_budget` prepares the rack. `run` then submits two jobs, breaks a fan under one of them,
@@ -146,6 +146,7 @@ class _Tour:
         self._racks = DemoRacks(demo, None)
 
     def create_budget(self) -> None:
+        """Give the demo's idle racks their first budgets."""
         for machine in self._demo.machines:
             apply_load(machine.folder, IDLE)
         nodes = self._demo.settled()["nodes"]
@@ -243,7 +244,7 @@ class _Tour:
         self._narrate(f"Simulating a fan failure on {machine.name}, under job train.")
 
         def warning() -> ClusterWarning | None:
-            all_warnings = cluster["warnings"] if (cluster := machine._read(CLUSTER_STATUS)) else []
+            all_warnings = cluster["warnings"] if (cluster := machine.read(CLUSTER_STATUS)) else []
             return next(
                 (entry for entry in all_warnings if entry["code"] == "gpu-overheating"), None
             )

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from esnode.jobs.model.container_command import ContainerCommand, container_command
-from esnode.jobs.process.runnable import _SHELLS, local_scripts, missing_script
+from esnode.jobs.process.runnable import SHELLS, local_scripts, missing_script
 
 INTERPRETER = re.compile(r"python[\d.]*|(ba|da|z)?sh|torchrun|accelerate|deepspeed|Rscript|julia")
 _PYPROJECT = ("pyproject.toml",)
@@ -88,7 +88,7 @@ def absent_script(command: Sequence[str], folder: str) -> str | None:
 
 def shell_scripts(command: Sequence[str]) -> list[str]:
     """Return the scripts that a command gives to a shell with -c."""
-    if not any(os.path.basename(word) in _SHELLS for word in command):
+    if not any(os.path.basename(word) in SHELLS for word in command):
         return []
     return [word for before, word in pairwise(command) if re.fullmatch("-[a-z]*c", before)]
 

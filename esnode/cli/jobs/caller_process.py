@@ -16,7 +16,7 @@ from esnode.jobs.model.caller import (
     caller_process,
 )
 from esnode.jobs.model.container_command import container_command
-from esnode.jobs.model.gpu_options import _without_comments
+from esnode.jobs.model.gpu_options import without_comments
 from esnode.jobs.model.outside_sessions import uses_outside_session
 from esnode.jobs.model.several_nodes import spans_several_nodes
 from esnode.jobs.model.submitted_files import file_variables
@@ -38,10 +38,10 @@ def add_caller_process(document: SpecDocument, options: SubmitOptions) -> None:
         scripts = run_scripts(command)
         paths = list(dict.fromkeys([*scripts, *input_files(command)]))[:FILES_MAX]
         code = launch_code(command)
-        all_code = _without_comments("\n".join(script_texts(command)))
+        all_code = without_comments("\n".join(script_texts(command)))
     caller = CallerProcess(
         umask=PRIVATE_UMASK if options.get("private_defaults") else _umask(),
-        limits={name: system._resource_limits(name)[0] for name in LIMIT_OPTIONS},
+        limits={name: system.resource_limits(name)[0] for name in LIMIT_OPTIONS},
         directory=None,
         # The hook keeps each job's state apart, and --workdir is a deliberate choice.
         needs_own_checkpoint=options.get("checkpoint") is not None

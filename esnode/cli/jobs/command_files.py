@@ -11,7 +11,7 @@ from itertools import islice, pairwise
 
 from esnode.cli.jobs.caller_directory import local_references, shell_scripts
 from esnode.jobs.model.container_command import container_command
-from esnode.jobs.model.gpu_options import _without_comments
+from esnode.jobs.model.gpu_options import without_comments
 from esnode.jobs.model.script_arguments import code_with_arguments
 from esnode.jobs.process.runnable import local_scripts
 
@@ -50,8 +50,8 @@ def shell_code(command: Sequence[str]) -> dict[str, str]:
 
 def launch_code(command: Sequence[str]) -> str:
     """Return the command line and its shell scripts as one text, with their arguments filled in."""
-    scripts = {path: _without_comments(text) for path, text in shell_code(command).items() if path}
-    return _without_comments(code_with_arguments(command, scripts))
+    scripts = {path: without_comments(text) for path, text in shell_code(command).items() if path}
+    return without_comments(code_with_arguments(command, scripts))
 
 
 def input_files(command: Sequence[str]) -> list[str]:
@@ -59,7 +59,7 @@ def input_files(command: Sequence[str]) -> list[str]:
     paths = [*local_scripts(command, os.curdir), *_read_scripts(command)]
     paths += _input_names([part for word in command for part in word.lstrip("@").split("=")])
     for script, text in shell_code(command).items():
-        words = _WORD.findall(_without_comments(text))
+        words = _WORD.findall(without_comments(text))
         entered = [word for before, word in pairwise(words) if before == "cd"]
         folders = (os.curdir, os.path.dirname(script), *entered[:_FOLDERS_MAX])
         for name in islice(_input_names(words), _NAMES_MAX):
@@ -86,7 +86,7 @@ def _read_scripts(command: Sequence[str]) -> dict[str, str]:
         with contextlib.suppress(OSError), open(path, errors="replace") as file:
             texts[path] = file.read(_SCRIPT_CHARACTERS_MAX)
             if not path.endswith(".py"):
-                names = dict.fromkeys(_INNER_SCRIPT.findall(_without_comments(texts[path])))
+                names = dict.fromkeys(_INNER_SCRIPT.findall(without_comments(texts[path])))
                 folders = (os.curdir, os.path.dirname(path))
                 paths += [os.path.join(folder, name) for name in names for folder in folders]
     return texts

@@ -12,15 +12,15 @@ import click
 from cluster.base import system
 from esnode.base.clock import monotonic_seconds
 from esnode.cli.jobs.interactive import (
-    _FAILURES,
-    _STDIN,
-    _STDOUT,
-    _caught_signals,
-    _Client,
-    _Ended,
-    _raw_input,
-    _say,
-    _write_all,
+    FAILURES,
+    STDIN,
+    STDOUT,
+    Client,
+    Ended,
+    caught_signals,
+    raw_input,
+    say,
+    write_all,
 )
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.forwarding import forwarding_session
@@ -73,7 +73,7 @@ def exec_in_job(
         fail(f"`job exec` needs a local agent. {advice}.", code=EXIT_USAGE)
     session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
     located = _once_started(session, job)
-    with _caught_signals() as signals_fd:
+    with caught_signals() as signals_fd:
         client = _ExecClient(session, located, signals_fd)
         ctx.exit(client.run(command or (os.environ.get("SHELL") or "bash",)))
 
@@ -85,19 +85,19 @@ def _once_started(session: Session, text: str) -> LocatedJob:
     while job.owner.record["phase"] in (Phase.QUEUED, Phase.HANDED) and not job.other_user:
         if not is_reported:
             is_reported = True
-            _say(f"waiting for {job.owner.record['name']} to start (Ctrl-C leaves it queued)")
+            say(f"waiting for {job.owner.record['name']} to start (Ctrl-C leaves it queued)")
         time.sleep(_PLACEMENT_POLL_SECONDS)
         job = locate_job(session, job.id)
     return job
 
 
-class _ExecClient(_Client):
+class _ExecClient(Client):
     """Unlike the client of an interactive job, this never cancels the job."""
 
     def __init__(self, session: Session, job: LocatedJob, signals_fd: int) -> None:
         super().__init__(session, job.id, signals_fd)
         self._endpoint = job.owner.endpoint
-        self._has_terminal = os.isatty(_STDIN) and os.isatty(_STDOUT)
+        self._has_terminal = os.isatty(STDIN) and os.isatty(STDOUT)
         self._received = bytearray()
         self._open_at = monotonic_seconds()
         """When the session last answered, or was requested."""
@@ -114,11 +114,11 @@ class _ExecClient(_Client):
                 self._end_if_over(reply)
                 self._pause(_OPEN_POLL_SECONDS)
             self._is_open = True
-            with _raw_input() if self._has_terminal else contextlib.nullcontext():
+            with raw_input() if self._has_terminal else contextlib.nullcontext():
                 self.relay(json.dumps(request).encode() + b"\n")
-        except _Ended as ended:
+        except Ended as ended:
             if str(ended):
-                _say(str(ended))
+                say(str(ended))
             return ended.code
         except OSError:  # this terminal has hung up, or the output's reader has exited
             self._hang_up()
@@ -129,12 +129,12 @@ class _ExecClient(_Client):
         if reply["is_open"]:
             self._open_at = monotonic_seconds()
         elif reply["phase"] != Phase.RUNNING:
-            raise _Ended(EXIT_DEGRADED, f"the job was stopped: {reply['reason'] or 'it is queued'}")
+            raise Ended(EXIT_DEGRADED, f"the job was stopped: {reply['reason'] or 'it is queued'}")
         elif monotonic_seconds() - self._open_at > _OPEN_SECONDS:
             cause = "was restarted or moved, or whose node has a full state disk"
             if not self._is_open:
                 cause = f"is restarting, or already runs {SESSIONS_MAX} such commands"
-            raise _Ended(EXIT_DEGRADED, f"no answer from the job, which {cause}; try again")
+            raise Ended(EXIT_DEGRADED, f"no answer from the job, which {cause}; try again")
 
     def _warn_of_limit(self, reply: JobTerminal) -> None:
         if self._has_terminal:
@@ -156,7 +156,7 @@ class _ExecClient(_Client):
             return
         self._received += output
         for stream, data in take_pieces(self._received):
-            _write_all(stream, data)
+            write_all(stream, data)
 
     def _end_input(self) -> None:
         self._is_input_closed = True
@@ -169,9 +169,9 @@ class _ExecClient(_Client):
             self._signals.append(name)
         elif number != signal.SIGWINCH:
             self._hang_up()
-            raise _Ended(128 + number)
+            raise Ended(128 + number)
 
     def _hang_up(self) -> None:
-        with contextlib.suppress(*_FAILURES):  # a silent client's session ends by itself
+        with contextlib.suppress(*FAILURES):  # a silent client's session ends by itself
             body = {"session": self._id, "signal": "HUP"}
             fetch(self._endpoint, JOB_TERMINAL, self._job_id, body=body)

@@ -30,7 +30,7 @@ from esnode.sdk.jobs.job_search import locate_job
 from esnode.views.text.queue import queue_sentences
 from esnode.views.text.text import duration, one_line
 
-_STDIN, _STDOUT, _STDERR = 0, 1, 2
+STDIN, STDOUT, _STDERR = 0, 1, 2
 _PAUSE_SECONDS_MIN = 0.004
 _BUSY_PAUSE_SECONDS = 0.1
 _IDLE_PAUSE_SECONDS = 0.3
@@ -43,10 +43,10 @@ _REPORT_SECONDS = 10.0
 """The least time between two lines about the wait."""
 _WARNING_SECONDS = (600, 60)
 """A terminal is warned when this much of its job's time is left."""
-_FAILURES = (AgentUnreachable, AgentRefused, EsnodeError)
+FAILURES = (AgentUnreachable, AgentRefused, EsnodeError)
 
 
-class _Ended(Exception):
+class Ended(Exception):
     """The client is to exit with this code, and to print the message if there is one."""
 
     def __init__(self, code: int, message: str = "") -> None:
@@ -56,22 +56,22 @@ class _Ended(Exception):
 
 def attach(session: Session, job_id: str, environment: Mapping[str, str]) -> int:
     """Connect this terminal to a job that was just submitted; return the exit code."""
-    with _caught_signals() as signals_fd:
-        client = _Client(session, job_id, signals_fd)
+    with caught_signals() as signals_fd:
+        client = Client(session, job_id, signals_fd)
         try:
             client.wait_for_terminal()
-            with _raw_input():
+            with raw_input():
                 client.relay(json.dumps(dict(environment)).encode() + b"\n")
-        except _Ended as ended:
+        except Ended as ended:
             if str(ended):
-                _say(str(ended))
+                say(str(ended))
             return ended.code
         except OSError:  # this terminal has hung up
             client.cancel(DISCONNECTED)
     return 128 + signal.SIGHUP
 
 
-class _Client:
+class Client:
     """Exchanges with one job, on whichever node has it."""
 
     def __init__(self, session: Session, job_id: str, signals_fd: int) -> None:
@@ -101,15 +101,15 @@ class _Client:
                 report_at = monotonic_seconds() + _REPORT_SECONDS
                 text = self._standing() or reply["reason"]
                 if text != reported:
-                    _say(f"waiting: {text}{'' if reported else ' (Ctrl-C cancels the job)'}")
+                    say(f"waiting: {text}{'' if reported else ' (Ctrl-C cancels the job)'}")
                 reported = text
             self._pause(_RETRY_SECONDS if reply["phase"] == Phase.QUEUED else _BUSY_PAUSE_SECONDS)
         self._is_open = True
         node = self._node_name or "this node"
-        _say(f"job {self._job_id} runs on {node}. It ends when you exit or log out.")
+        say(f"job {self._job_id} runs on {node}. It ends when you exit or log out.")
 
     def relay(self, first_input: bytes) -> None:
-        """Relay input and output until `_Ended` is raised."""
+        """Relay input and output until `Ended` is raised."""
         self._input = first_input
         input_at = output_at = monotonic_seconds()
         while True:
@@ -135,14 +135,14 @@ class _Client:
     def _end_if_over(self, reply: JobTerminal) -> None:
         if reply["exit_code"] is not None:
             reason = f"the job was stopped: {reply['reason']}" if reply["is_stopped"] else ""
-            raise _Ended(reply["exit_code"], reason)
+            raise Ended(reply["exit_code"], reason)
 
     def _warn_of_limit(self, reply: JobTerminal) -> None:
         left = reply.get("time_left_seconds")
         due_count = sum(left is not None and left <= seconds for seconds in _WARNING_SECONDS)
         if due_count > self._warnings_due and not reply["is_stopped"] and os.isatty(_STDERR):
             os.write(_STDERR, b"\a\r\n")  # an editor may redraw the screen at once
-            _say(
+            say(
                 f"the job stops in {duration(left)}, at its time limit. Save your work, or run "
                 f"`esnode job time +1h {self._job_id[-8:]}`."
             )
@@ -156,7 +156,7 @@ class _Client:
         deadline = monotonic_seconds() + _CANCEL_SECONDS
         while monotonic_seconds() < deadline:
             body = {"purpose": "cancel", "reason": reason}
-            with contextlib.suppress(*_FAILURES):
+            with contextlib.suppress(*FAILURES):
                 fetch(
                     self._endpoint,
                     STOP_JOB,
@@ -165,7 +165,7 @@ class _Client:
                     timeout_seconds=_CANCEL_SECONDS,
                 )
                 return True
-            with contextlib.suppress(*_FAILURES):
+            with contextlib.suppress(*FAILURES):
                 if self._locate() == Phase.ENDED:
                     return True
             time.sleep(_RETRY_SECONDS)
@@ -175,7 +175,7 @@ class _Client:
         """Return the job's position and expected start; empty if they are unknown."""
         try:
             return " ".join(queue_sentences(fetch(self._endpoint, JOB, self._job_id)))
-        except _FAILURES:
+        except FAILURES:
             return ""
 
     def _exchange(self) -> JobTerminal:
@@ -192,20 +192,20 @@ class _Client:
                     timeout_seconds=_EXCHANGE_SECONDS,
                 )
                 if reply["phase"] == Phase.ENDED and not reply["is_open"]:
-                    raise _Ended(EXIT_DEGRADED, f"the job has ended: {reply['reason']}")
+                    raise Ended(EXIT_DEGRADED, f"the job has ended: {reply['reason']}")
                 if reply["phase"] != Phase.GONE:
                     return reply
                 problem = "the node to which the job was sent does not answer"
                 if self._locate() != Phase.GONE:
                     continue
-            except _FAILURES as error:
+            except FAILURES as error:
                 problem = str(error)
             silent_seconds = monotonic_seconds() - began
             if silent_seconds > SILENCE_SECONDS:
-                raise _Ended(EXIT_UNREACHABLE, f"{self._lost_connection()}: {problem}")
+                raise Ended(EXIT_UNREACHABLE, f"{self._lost_connection()}: {problem}")
             if silent_seconds > _QUIET_FAILURE_SECONDS and not is_reported:
                 is_reported = True
-                _say(f"no connection to the job; trying again for up to {SILENCE_SECONDS:g} s")
+                say(f"no connection to the job; trying again for up to {SILENCE_SECONDS:g} s")
             self._pause(_RETRY_SECONDS)
 
     def _request(self) -> dict[str, object]:
@@ -220,7 +220,7 @@ class _Client:
         }
 
     def _size(self) -> os.terminal_size:
-        return os.get_terminal_size(_STDIN)
+        return os.get_terminal_size(STDIN)
 
     def _locate(self) -> str:
         """Address the node that has the job now; return the job's phase there."""
@@ -230,20 +230,20 @@ class _Client:
 
     def _write(self, output: bytes) -> None:
         """Write the job's output unchanged. It is the user's own, and needs its escape codes."""
-        _write_all(_STDOUT, output)
+        write_all(STDOUT, output)
 
     def _pause(self, seconds: float) -> None:
         """Wait, but not beyond a key or a signal."""
         wants_input = (
             self._is_open and not self._is_input_closed and len(self._input) < INPUT_BYTES_MAX
         )
-        sources = [self._signals_fd, *([_STDIN] if wants_input else [])]
+        sources = [self._signals_fd, *([STDIN] if wants_input else [])]
         ready, _, _ = select.select(sources, [], [], seconds)
         if self._signals_fd in ready:
             for number in os.read(self._signals_fd, 256):
                 self._handle_signal(signal.Signals(number))
-        if _STDIN in ready:
-            data = os.read(_STDIN, INPUT_BYTES_MAX)
+        if STDIN in ready:
+            data = os.read(STDIN, INPUT_BYTES_MAX)
             if not data:
                 self._end_input()
             self._input += data
@@ -263,10 +263,11 @@ class _Client:
         if self._is_open and is_confirmed and not is_hangup:
             return  # the job gets its stop signal, and its exit ends the client
         outcome = "is cancelled" if is_confirmed else f"ends within {SILENCE_SECONDS:g} s"
-        raise _Ended(128 + number, f"job {self._job_id} {outcome}")
+        raise Ended(128 + number, f"job {self._job_id} {outcome}")
 
 
-def _write_all(stream: int, data: bytes) -> None:
+def write_all(stream: int, data: bytes) -> None:
+    """Write all of the data, also to a non-blocking descriptor."""
     while data:
         try:
             data = data[os.write(stream, data) :]
@@ -274,15 +275,16 @@ def _write_all(stream: int, data: bytes) -> None:
             select.select([], [stream], [])
 
 
-def _say(line: str) -> None:
+def say(line: str) -> None:
+    """Print a line of esnode's own between the job's output."""
     with contextlib.suppress(OSError):  # the terminal may have hung up
         echo(f"esnode: {one_line(line)}", err=True)
-        if os.isatty(_STDIN):
-            os.write(_STDIN, b"\r")  # in raw mode, a line feed stays in its column
+        if os.isatty(STDIN):
+            os.write(STDIN, b"\r")  # in raw mode, a line feed stays in its column
 
 
 @contextlib.contextmanager
-def _caught_signals() -> Iterator[int]:
+def caught_signals() -> Iterator[int]:
     """Yield a pipe that receives the number of each signal."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
@@ -300,18 +302,18 @@ def _caught_signals() -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def _raw_input() -> Iterator[None]:
+def raw_input() -> Iterator[None]:
     """Pass every key on, including Ctrl-C and Ctrl-Z, for the job's terminal to interpret."""
     import termios  # imported late: Windows lacks it
     import tty
 
     try:
-        modes = termios.tcgetattr(_STDIN)
-        tty.setraw(_STDIN, termios.TCSANOW)  # keeps what was typed during the wait
+        modes = termios.tcgetattr(STDIN)
+        tty.setraw(STDIN, termios.TCSANOW)  # keeps what was typed during the wait
     except termios.error as error:
         raise OSError(*error.args) from None
     try:
         yield
     finally:
         with contextlib.suppress(termios.error):
-            termios.tcsetattr(_STDIN, termios.TCSADRAIN, modes)
+            termios.tcsetattr(STDIN, termios.TCSADRAIN, modes)

@@ -21,7 +21,7 @@ from esnode.model.job_states import JobState, Phase
 from esnode.model.routes.jobs import JOB_LOGS
 from esnode.sdk.jobs.job_search import JobNode
 from esnode.sdk.jobs.jobs import fetch_job, fetch_trace, location_hint
-from esnode.views.text.jobs import _format_state
+from esnode.views.text.jobs import format_state
 from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ def _note_failure(node: JobNode, job_id: str) -> None:
     """The exit code stays 0, as scripts expect; `job wait` exits with the job's result."""
     job = fetch_job(node.endpoint, job_id)
     if job["result"] not in (None, JobState.SUCCEEDED):
-        note(one_line(f"{job['name']}: {_format_state(job, '{}, {}')}"))
+        note(one_line(f"{job['name']}: {format_state(job, '{}, {}')}"))
 
 
 class _Reader:

@@ -134,7 +134,9 @@ def priority(
     if selector.is_bulk:
         selector = selector._replace(state="queued")
     outcome = f"set to priority {value}"
-    _change(ctx, socket_path, selector, send, outcome, as_json=as_json, bulk={"priority": value})
+    change_jobs(
+        ctx, socket_path, selector, send, outcome, as_json=as_json, bulk={"priority": value}
+    )
 
 
 @click.command(name="time")
@@ -187,7 +189,9 @@ def time_limit(
 
     outcome = f"{'extended by' if is_added else 'limited to'} {limit_text(seconds)}"
     outcome = outcome if seconds else "set to run without a limit"
-    _change(ctx, socket_path, selector, send, outcome, as_json=as_json, bulk={"time_limit": body})
+    change_jobs(
+        ctx, socket_path, selector, send, outcome, as_json=as_json, bulk={"time_limit": body}
+    )
 
 
 def cancel_many(
@@ -200,7 +204,9 @@ def cancel_many(
         body = {"purpose": "cancel", "reason": reason}
         return fetch(job.owner.endpoint, STOP_JOB, job.id, body=body)
 
-    _change(ctx, socket_path, selector, send, "cancelled", as_json=as_json, bulk={"cancel": reason})
+    change_jobs(
+        ctx, socket_path, selector, send, "cancelled", as_json=as_json, bulk={"cancel": reason}
+    )
 
 
 @contextmanager
@@ -214,7 +220,7 @@ def all_or_none(names: Sequence[str], outcome: str) -> Iterator[None]:
         fail(*error.lines, f"no job was {outcome}", code=exit_code(error))
 
 
-def _change(
+def change_jobs(
     ctx: click.Context,
     socket_path: str | None,
     selector: Selector,
@@ -237,7 +243,7 @@ def _change(
             line = f"job {job.id} ({record['name']}, {record['phase']}) would be {outcome}"
             echo(json.dumps({"id": job.id, "name": record["name"]}) if as_json else one_line(line))
         ctx.exit(code)
-    sender = _Sender(session, send, selector)
+    sender = Sender(session, send, selector)
     changed = sender.change_by_node(jobs, bulk) if bulk and selector.is_bulk else {}
     for job_id, node in changed.items() if as_json else ():
         echo(json.dumps(without_values(fetch_job(node.endpoint, job_id))))
@@ -263,7 +269,7 @@ def _change(
 
 def _exit_with_summary(
     ctx: click.Context,
-    sender: "_Sender",
+    sender: "Sender",
     changed_count: int,
     outcome: str,
     code: int,
@@ -308,7 +314,7 @@ def _is_unconfirmed(error: BaseException | None) -> bool:
 
 
 @dataclass
-class _Sender:
+class Sender:
     """Sends each job's request, but none to a node that has failed to answer one."""
 
     session: "Session"

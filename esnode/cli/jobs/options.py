@@ -61,7 +61,7 @@ def apply_options(
         document["name"] = options["name"]
     if options["gpus"] is not None:
         document.setdefault("devices", {})["gpu"] = options["gpus"]
-    _apply_gpu_models(document, options.get("gpu_model", ()))
+    apply_gpu_models(document, options.get("gpu_model", ()))
     if options["priority"] is not None:
         document["priority"] = options["priority"]
     _apply_limits(document, options)
@@ -179,7 +179,8 @@ def _warn_of_broken_scripts(command: Sequence[str], folder: str) -> None:
             note(one_line(f"warning: {script} {WINDOWS_LINE_ENDS}."))
 
 
-def _apply_gpu_models(document: SpecDocument, texts: Sequence[str]) -> None:
+def apply_gpu_models(document: SpecDocument, texts: Sequence[str]) -> None:
+    """Put the values of `--gpu-model` into a job's document, or exit with a usage error."""
     models = [model.strip() for text in texts for model in text.split(",")]
     if not models:
         return

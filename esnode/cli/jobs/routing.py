@@ -64,13 +64,13 @@ def _with_lost_nodes(job: LocatedJob) -> LocatedJob:
         return job
     return replace(
         job,
-        lost_nodes=_lost_nodes(
+        lost_nodes=lost_nodes(
             [node.location for node in job.nodes if node.location], job.node_names
         ),
     )
 
 
-def _lost_nodes(history: Sequence[JobLocation], names: Mapping[str, str]) -> tuple[str, ...]:
+def lost_nodes(history: Sequence[JobLocation], names: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names of the nodes that a job moved to or from, but that have no record of it.
 
     `history` has one record of the job from each node that reported it, and `names` maps node ids

@@ -15,29 +15,29 @@ from esnode.cli.jobs.command_files import launch_code, script_texts
 from esnode.cli.jobs.sbatch import ignored_note
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.container_command import container_command
-from esnode.jobs.model.gpu_options import _without_comments
+from esnode.jobs.model.gpu_options import without_comments
 from esnode.jobs.model.own_port import PORT_VARIABLE
 from esnode.jobs.model.several_nodes import is_node_count_unknown
 from esnode.jobs.model.spec import JobSpec
 from esnode.views.text.text import one_line
 
-_LINE_CHARACTERS_MAX = 2000
+LINE_CHARACTERS_MAX = 2000
 """Bounds the time of the patterns on a script with embedded data."""
 _NEEDS_TERMINAL = re.compile(
     r"((ba|da|z|k|c|tc|fi)?sh|i?python[\d.]*|R|julia|node|tmux|screen)( +(-[il]+|--login))*"
     r"|(vim?|nvim|nano|emacs|less|h?top|nvtop|nvitop|watch|gdb|cuda-gdb|ollama +run)( .*)?"
 )
-_START = r"(?:^|[;&|(]|\b(?:then|do|exec|nohup|time|run) )[ \t]*(?:\w+=\S* +)*(?:[\w./~-]*/)?"
+START = r"(?:^|[;&|(]|\b(?:then|do|exec|nohup|time|run) )[ \t]*(?:\w+=\S* +)*(?:[\w./~-]*/)?"
 """Matches the text before a program's name in a shell script."""
 _REST = r"(?:[^\n;|&]|\\\n)*"
 _PROMPTS = (
-    _START + r"(read +-\w*[ps]|(?:huggingface-cli|hf auth|wandb) login *$)",
+    START + r"(read +-\w*[ps]|(?:huggingface-cli|hf auth|wandb) login *$)",
     r"(?<![\w.])(input\(|getpass\(|getpass\.getpass\(|breakpoint\(\)|i?pdb\.set_trace\(\))",
     r"(/dev/tty\b|-m +i?pdb\b)",
     r"\b((?:docker|podman) +run" + _REST + r"? -(?:it|ti))\b",
 )
-_PRIVILEGED = (_START + r"(sudo|su|pkexec|doas) ",)
-_USES_SSH = (_START + r"(ssh|scp|sftp|git +(?:push|pull|fetch)) ", r"\b(git@[\w.-]+):")
+_PRIVILEGED = (START + r"(sudo|su|pkexec|doas) ",)
+_USES_SSH = (START + r"(ssh|scp|sftp|git +(?:push|pull|fetch)) ", r"\b(git@[\w.-]+):")
 _FIXED_PORTS = (
     r"""(--(?:[a-z]+[_-])*port[= ]+[1-9]\d{3,4})\b""",
     r"""\b(MASTER_PORT(?:["']\] *= *|=)["']?[1-9]\d{3,4})\b""",
@@ -46,12 +46,12 @@ _FIXED_PORTS = (
     r"\b(port *= *[1-9]\d{3,4})\b",
     r"\b(?:docker|podman) +run" + _REST + r"? ((?:-p|--publish)[= ]*[\d.:]*\d:\d+)",
     r"\b(http\.server(?: +[1-9]\d*)?)(?! +[\"$0])(?: |$)",
-    _START + r"(vllm +serve|llama-server|ollama +serve|uvicorn|gunicorn|mlflow +(?:ui|server)"
+    START + r"(vllm +serve|llama-server|ollama +serve|uvicorn|gunicorn|mlflow +(?:ui|server)"
     r"|text-generation-launcher|tritonserver|ray +start +--head)\b(?!" + _REST + r"(?:port|:\$))",
     r"-m +(sglang\.launch_server|vllm\.entrypoints\S*)(?!" + _REST + "--port)",
     r"(--rdzv[_-]backend[= ]+c10d)(?![\s\S]*(?:endpoint|standalone))",
 )
-_LAUNCHERS = (_START + r"(deepspeed|accelerate +launch) (?!" + _REST + r"port)",)
+_LAUNCHERS = (START + r"(deepspeed|accelerate +launch) (?!" + _REST + r"port)",)
 """The agent gives these a port on the command line, but not inside a script."""
 _UNWRAPPED_APPTAINER = (
     r"\b((?:module +(?:load|add)|ml)\b[^\n;]*\b(?i:apptainer|singularity))\b",
@@ -74,10 +74,10 @@ def shell_differences(spec: JobSpec) -> Iterator[str]:
     texts = script_texts(spec.command)
     if note := ignored_note(texts):
         yield note
-    lines = _without_comments("\n".join(texts)).splitlines()
-    scripts = "\n".join(line[:_LINE_CHARACTERS_MAX] for line in lines)
+    lines = without_comments("\n".join(texts)).splitlines()
+    scripts = "\n".join(line[:LINE_CHARACTERS_MAX] for line in lines)
     words = [os.path.basename(spec.command[0]), *spec.command[1:]]
-    line = " ".join(words)[:_LINE_CHARACTERS_MAX]
+    line = " ".join(words)[:LINE_CHARACTERS_MAX]
     text = f"{line}\n{scripts}"
     if not spec.is_interactive:
         yield from _without_terminal(spec, line, text)
@@ -132,10 +132,11 @@ def _without_terminal(spec: JobSpec, line: str, text: str) -> Iterator[str]:
 
 def _find(patterns: Sequence[str], text: str) -> str:
     matches = (re.search(pattern, text, re.MULTILINE) for pattern in patterns)
-    return next((_quoted(match[1]) for match in matches if match), "")
+    return next((quoted(match[1]) for match in matches if match), "")
 
 
-def _quoted(code: str) -> str:
+def quoted(code: str) -> str:
+    """Shorten a piece of shell code to one line for a message."""
     return one_line(shortened(" ".join(code.split())))
 
 

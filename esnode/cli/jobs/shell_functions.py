@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from esnode.cli.jobs.command_files import shell_code
-from esnode.cli.jobs.shell_differences import _LINE_CHARACTERS_MAX, _START, _quoted
-from esnode.jobs.model.gpu_options import _without_comments
+from esnode.cli.jobs.shell_differences import LINE_CHARACTERS_MAX, START, quoted
+from esnode.jobs.model.gpu_options import without_comments
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.variable_names import with_real_names
 
@@ -55,7 +55,7 @@ def missing_functions(spec: JobSpec) -> Iterator[str]:
     with contextlib.suppress(OSError), contextlib.chdir(spec.workdir or os.curdir):
         scripts = shell_code(spec.command)
     shebangs = [text.partition("\n")[0] for text in scripts.values() if text.startswith("#!")]
-    code = "\n".join((" ".join(spec.command), *shebangs, *map(_without_comments, scripts.values())))
+    code = "\n".join((" ".join(spec.command), *shebangs, *map(without_comments, scripts.values())))
     if _IS_INTERACTIVE.search(code):
         return
     if _READS_BASHRC.search(code):
@@ -73,11 +73,11 @@ def missing_functions(spec: JobSpec) -> Iterator[str]:
 
 def _first_call(function: _Function, scripts: Mapping[str, str]) -> str:
     """Quote the first call, with its place; empty if there is none."""
-    pattern = re.compile(rf"{_START}({function.call}\b[^;&|#]*)")
+    pattern = re.compile(rf"{START}({function.call}\b[^;&|#]*)")
     for path, text in scripts.items():
         for number, line in enumerate(text.split("\n"), start=1):
-            if match := pattern.search(_without_comments(line[:_LINE_CHARACTERS_MAX])):
-                return f"`{_quoted(match[1])}`" + (f" ({path}, line {number})" if path else "")
+            if match := pattern.search(without_comments(line[:LINE_CHARACTERS_MAX])):
+                return f"`{quoted(match[1])}`" + (f" ({path}, line {number})" if path else "")
     return ""
 
 
@@ -85,7 +85,7 @@ def _bashrc_of_a_script() -> str:
     """Return the part of the user's `.bashrc` that runs in a script."""
     try:
         with open(os.path.expanduser("~/.bashrc"), errors="replace") as file:
-            text = _without_comments(file.read(_BASHRC_CHARACTERS_MAX))
+            text = without_comments(file.read(_BASHRC_CHARACTERS_MAX))
     except OSError:
         return ""
     return _RETURNS_EARLY.split(text, maxsplit=1)[0]

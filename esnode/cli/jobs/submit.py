@@ -27,9 +27,9 @@ from esnode.cli.shared.text import echo
 from esnode.model.documents.job_spec import SpecDocument
 from esnode.model.documents.jobs import JobDocument
 from esnode.model.job_states import JobState, Phase
-from esnode.model.uncoded_text import _is_backup_pending
+from esnode.model.uncoded_text import is_backup_pending
 from esnode.sdk.jobs.jobs import WATCH_ELSEWHERE_SECONDS
-from esnode.views.text.jobs import _format_state
+from esnode.views.text.jobs import format_state
 from esnode.views.text.queue import queue_sentences
 from esnode.views.text.text import one_line, table
 
@@ -319,11 +319,11 @@ def submit(
             f"job {job_id} ({document['name']}) continues: follow it with `esnode job logs -f "
             f"{arguments}`, or stop it with `esnode job stop {arguments}`"
         ):
-            document = _wait(forwarding_session(ctx, operator.agent.endpoint), document)
+            document = wait(forwarding_session(ctx, operator.agent.endpoint), document)
     if as_json:
         echo(json.dumps(without_values(document)))
     elif is_waiting:
-        outcome = one_line(_format_state(document, "{}, {}"))
+        outcome = one_line(format_state(document, "{}, {}"))
         echo(f"{document['name']} ({job_id}): {outcome}", err=is_parsable)
     elif is_parsable:
         _print_position(document)
@@ -343,7 +343,7 @@ def _why_unprotected(spec: "JobSpec", document: JobDocument, only_peer: str) -> 
     if only_peer:
         return f"only {only_peer} is known to be able to run it"
     reason = document.get("unprotected_reason")
-    return None if _is_backup_pending(reason) else reason
+    return None if is_backup_pending(reason) else reason
 
 
 def _print_position(document: JobDocument) -> None:
@@ -512,7 +512,7 @@ def _text_of(file: str) -> str:
         raise SpecRefused((str(error),)) from None
 
 
-def _wait(session: "Session", submitted: JobDocument) -> JobDocument:
+def wait(session: "Session", submitted: JobDocument) -> JobDocument:
     """Wait until the job ends, on any node, and return its document."""
     from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
 

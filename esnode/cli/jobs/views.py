@@ -43,7 +43,7 @@ from esnode.sdk.jobs.jobs import fetch_cluster_jobs, fetch_trace, trace_line
 from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units, cut
 from esnode.views.text.columns import Column
-from esnode.views.text.jobs import JOB_COLUMNS, _format_state, job_reason, job_state
+from esnode.views.text.jobs import JOB_COLUMNS, format_state, job_reason, job_state
 from esnode.views.text.queue import queue_sentences, with_time_left
 from esnode.views.text.table import TableStyle, lay_out
 from esnode.views.text.text import UNKNOWN, duration, number, one_line, size, table
@@ -196,7 +196,7 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         facts = (
             _brief_facts(document)
             if sys.stdout.isatty()
-            else _facts(document) + _pending_changes(ctx, document)
+            else job_facts(document) + _pending_changes(ctx, document)
         )
     for name, value in facts:
         echo(f"{name:<12}{one_line(value)}")
@@ -280,7 +280,7 @@ def _facts_of_untraced(
     The record is from a node that the job has left, so its state and usage are out of date.
     """
     lasting = ("job", "name", "user", "priority", "submitted")
-    facts = [(name, value) for name, value in _facts(job) if name in lasting]
+    facts = [(name, value) for name, value in job_facts(job) if name in lasting]
     state = job_state(held) if held else JobState.UNKNOWN.value
     if trace.get("is_cancelled_after_removal"):
         state = "cancelled"
@@ -303,19 +303,19 @@ def _brief_facts(job: ShownJob) -> list[tuple[str, str]]:
     hidden |= {"attempt"} if job["attempt"] <= 1 else set()
     hidden |= set() if job["restarts"] else {"restarts"}
     facts = [
-        (name, value) for name, value in _facts(job) if name not in hidden and value != UNKNOWN
+        (name, value) for name, value in job_facts(job) if name not in hidden and value != UNKNOWN
     ]
     if spec := job.get("spec"):
         facts.append(("command", f"{shlex.join(spec['command'])} (--json shows all settings)"))
     return facts
 
 
-def _facts(job: ShownJob) -> list[tuple[str, str]]:
+def job_facts(job: ShownJob) -> list[tuple[str, str]]:
     """Return the labelled lines of `job show`."""
     facts: list[tuple[str, str]] = [
         ("job", job["id"]),
         ("name", job["name"]),
-        ("state", _state_with_reason(job)),
+        ("state", state_with_reason(job)),
         ("node", job.get("node_name") or "this node"),
         ("attempt", str(job["attempt"])),
         ("user", job["user"]),
@@ -417,6 +417,6 @@ def _directory_text(job: ShownJob) -> str:
     return f"{directory['path']} (private{f', with {names}' if names else ''})"
 
 
-def _state_with_reason(job: JobSummary) -> str:
+def state_with_reason(job: JobSummary) -> str:
     """Return "state (reason)", or "state: reason" if the reason has parentheses of its own."""
-    return _format_state(job, "{}: {}" if "(" in str(job["reason"]) else "{} ({})")
+    return format_state(job, "{}: {}" if "(" in str(job["reason"]) else "{} ({})")

@@ -19,7 +19,7 @@ from esnode.model.job_states import JobState
 from esnode.sdk.jobs.jobs import WATCH_ELSEWHERE_SECONDS
 from esnode.sdk.jobs.wait_selection import select_for_wait
 from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
-from esnode.views.text.jobs import _format_state, job_state
+from esnode.views.text.jobs import format_state, job_state
 from esnode.views.text.text import one_line
 
 
@@ -72,7 +72,7 @@ def wait(
     ended = []
     with message_on_interrupt("stopped waiting; the jobs continue"):
         for document in documents:
-            line = f"{document['name']} ({document['id']}): {_format_state(document, '{}, {}')}"
+            line = f"{document['name']} ({document['id']}): {format_state(document, '{}, {}')}"
             echo(json.dumps(without_values(document)) if as_json else one_line(line))
             ended.append(document)
     if len(ended) > 1:

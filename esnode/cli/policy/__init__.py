@@ -8,7 +8,7 @@ import click
 from esnode.base.inputs.errors import BadDocument
 from esnode.cli.policy import changes, render
 from esnode.cli.policy.client import (
-    _fetch,
+    fetch_or_exit,
     fetch_revisions,
     profile_or_exit,
     read_profile,
@@ -113,8 +113,8 @@ def status(ctx: click.Context, as_json: bool, socket_path: str | None) -> None:
         endpoint = query_endpoint(ctx)
     else:
         endpoint = control_endpoint(ctx, socket_path)
-        nodes = _fetch(endpoint, CLUSTER_POLICIES)["nodes"]
-    document: StatusOutput = {**_fetch(endpoint, POLICY_STATUS), "nodes": nodes}
+        nodes = fetch_or_exit(endpoint, CLUSTER_POLICIES)["nodes"]
+    document: StatusOutput = {**fetch_or_exit(endpoint, POLICY_STATUS), "nodes": nodes}
     render.show(document, render.status_sections, as_json=as_json)
     if document["errors"] or any(node["state"] != "in-sync" for node in nodes or ()):
         ctx.exit(EXIT_DEGRADED)
@@ -172,5 +172,5 @@ def efficiency(ctx: click.Context, as_json: bool) -> None:
     \b
       esnode efficiency --agent gpu-07:9100
     """
-    document = _fetch(query_endpoint(ctx), EFFICIENCY)
+    document = fetch_or_exit(query_endpoint(ctx), EFFICIENCY)
     render.show(document, render.efficiency_sections, as_json=as_json)

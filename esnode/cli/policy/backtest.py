@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from esnode.base.clock import unix_seconds
-from esnode.cli.policy.client import _fetch
+from esnode.cli.policy.client import fetch_or_exit
 from esnode.cli.policy.outputs import BacktestResult, BacktestRow
 from esnode.cli.shared.text import echo_progress
 from esnode.client import AgentEndpoint
@@ -84,7 +84,7 @@ def _series(endpoint: AgentEndpoint, days: range, selector: str) -> dict[float, 
 
     def points(start: int, end: int, **options: int) -> dict[int, float]:
         query: Query = {"metric": f"esnode_{selector}", "from": start, "to": end, **options}
-        series = _fetch(endpoint, HISTORY, query=query)["series"]
+        series = fetch_or_exit(endpoint, HISTORY, query=query)["series"]
         return {at_ms: value for item in series for at_ms, value in item["points"]}
 
     # Over a longer period, a coarse query first finds the days that have data.

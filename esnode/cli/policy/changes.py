@@ -7,7 +7,7 @@ import click
 
 from esnode.cli.policy.client import (
     Scope,
-    _fetch,
+    fetch_or_exit,
     profile_or_exit,
     with_json,
     with_scope,
@@ -58,7 +58,7 @@ def plan(
     """
     text, profile = profile_or_exit(file, named_file)
     endpoint = control_endpoint(ctx, socket_path)
-    document = _fetch(endpoint, PLAN_POLICY, {"text": text, "cluster": cluster})
+    document = fetch_or_exit(endpoint, PLAN_POLICY, {"text": text, "cluster": cluster})
     output: PlanOutput = {**document, "backtest": []}
     if since is not None:
         from esnode.cli.policy.backtest import backtest_rows
@@ -139,7 +139,7 @@ class _Applied(PolicyChange):
 def _apply(scope: Scope, text: str, *, is_sure: bool, as_json: bool) -> None:
     """Preview a profile, ask for confirmation, and store it."""
     body = {"text": text, "cluster": scope.operator is not None}
-    preview = _fetch(scope.endpoint, PLAN_POLICY, body)
+    preview = fetch_or_exit(scope.endpoint, PLAN_POLICY, body)
     name = preview["name"]
     if not as_json:
         output: PlanOutput = {**preview, "backtest": []}

@@ -60,7 +60,7 @@ def fetch(
         )
 
 
-def _fetch(
+def fetch_or_exit(
     endpoint: "AgentEndpoint",
     route: Route[_Document],
     body: Mapping[str, object] | None = None,
@@ -89,7 +89,7 @@ def _exit_if_unsupported() -> Iterator[None]:
 
 def fetch_revisions(endpoint: "AgentEndpoint", name: str | None) -> list[StoredRevision]:
     """Return the revisions of one profile, or of all, oldest first."""
-    revisions = _fetch(endpoint, POLICY_HISTORY)["revisions"]
+    revisions = fetch_or_exit(endpoint, POLICY_HISTORY)["revisions"]
     return [revision for revision in revisions if name in (None, revision["name"])]
 
 
@@ -120,7 +120,7 @@ class Scope:
             route, body = (
                 (APPLY_POLICY, {"text": text}) if text else (DELETE_POLICY, {"name": name})
             )
-            return _fetch(self.endpoint, route, body)
+            return fetch_or_exit(self.endpoint, route, body)
         if len(text.encode()) > TEXT_BYTES_MAX:
             limit = f"{TEXT_BYTES_MAX // 1024} KiB"
             fail(f"A cluster profile is limited to {limit}; split the file.", code=EXIT_USAGE)
@@ -151,7 +151,7 @@ def with_scope(command: Callable[..., None]) -> Callable[..., None]:
         if cluster:
             from esnode.cli.cluster.admission import operator_session
 
-            name = _fetch(endpoint, CLUSTER_STATUS)["cluster"]["name"]
+            name = fetch_or_exit(endpoint, CLUSTER_STATUS)["cluster"]["name"]
             operator = operator_session(ctx, operator_dir, name, socket_path)
             operator.status()
         elif operator_dir is not None:

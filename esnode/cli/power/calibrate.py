@@ -196,16 +196,16 @@ def calibrate(
         document = {"schema": "esnode.power_calibration/1", **options, **result, **advice}
         echo(json.dumps(document, indent=2))
     else:
-        summary = fitted("\n".join(_render(result, options["margin_ratio"])))
+        summary = fitted("\n".join(render(result, options["margin_ratio"])))
         echo("\n".join((summary, *snippet_lines(texts))))
     if file:
         _store(file, settings)
-    is_incomplete = not self_test and _is_inconclusive(result, plan.get("reserve_watts", 0))
+    is_incomplete = not self_test and is_inconclusive(result, plan.get("reserve_watts", 0))
     if is_incomplete or any(check["result"] == "fails" for check in checks):
         sys.exit(EXIT_DEGRADED)
 
 
-def _is_inconclusive(result: CalibrationResult, reserve_watts: int) -> bool:
+def is_inconclusive(result: CalibrationResult, reserve_watts: int) -> bool:
     """Whether a figure is unknown, or an upper bound leaves open if the reserve must rise."""
     rest_watts = result["measured"]["rest_watts"]
     if rest_watts is None or None in result["measured"].values():
@@ -408,7 +408,7 @@ def _follow(renew: Callable[[], CalibrationRun], exit_code: Callable[[], int | N
     return str(run["error"])
 
 
-def _render(result: CalibrationResult, margin_ratio: float) -> Iterator[str]:
+def render(result: CalibrationResult, margin_ratio: float) -> Iterator[str]:
     """Yield the table of GPUs, the table of the node's figures, and the notes and warnings."""
     rows = [
         [

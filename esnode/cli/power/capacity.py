@@ -115,7 +115,7 @@ def capacity(
     esnode power capacity --file logs/*.csv.gz --budget 12kW --peak 15kW
     """
     from esnode.cli.power.capacity_ranking import rank_racks, ranking_page, render_ranking
-    from esnode.cli.power.capacity_screen import _render_summary, capacity_page, render_capacity
+    from esnode.cli.power.capacity_screen import capacity_page, render_capacity, render_summary
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.sdk import Agent
     from esnode.sdk.forecast.capacity import DomainParts, check_bounds, read_capacity
@@ -169,7 +169,7 @@ def capacity(
                 document = read(rack)
     if not is_ranking:
         single = cast("RackCapacity", document)
-        render = render_capacity if is_wide or added is not None else _render_summary
+        render = render_capacity if is_wide or added is not None else render_summary
         echo(json.dumps(single, indent=2) if as_json else render(single))
         write_html(ctx, lambda: capacity_page(single))
         return

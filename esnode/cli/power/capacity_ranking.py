@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from esnode.base.inputs.errors import shortened_list
 from esnode.cli.power import capacity_verdict as verdict
-from esnode.cli.power.capacity_screen import _fallback_lines
+from esnode.cli.power.capacity_screen import fallback_lines
 from esnode.cli.shared.text import fitted
 from esnode.model.documents.capacity import (
     CapacityRanking,
@@ -131,7 +131,7 @@ def _conclusion(document: CapacityRanking) -> Iterator[str]:
 def _notes(document: CapacityRanking) -> Iterator[str]:
     yield _LEGEND
     for rack in document["racks"]:
-        yield from (f"{_name(rack)}: {line}" for line in _fallback_lines(rack))
+        yield from (f"{_name(rack)}: {line}" for line in fallback_lines(rack))
         yield from (f"! {_name(rack)}: {warning}" for warning in rack.get("warnings", ()))
     if unknown := [_name(rack) for rack in document["racks"] if verdict.unknown_demand(rack)]:
         yield (

@@ -74,7 +74,7 @@ def render_capacity(document: RackCapacity) -> str:
         _lines(
             *verdict.recorded_draw(document),
             *verdict.comparisons(document),
-            *_fallback_lines(document),
+            *fallback_lines(document),
         ),
         _lines(*_demand_lines(document)),
         labelled(_legend(document)),
@@ -86,7 +86,7 @@ def render_capacity(document: RackCapacity) -> str:
     return "\n\n".join(filter(None, sections))
 
 
-def _render_summary(document: RackCapacity) -> str:
+def render_summary(document: RackCapacity) -> str:
     """Render the answer, its warnings and the next step."""
     outlook = document["outlook"]
     answer, *advice = _answer_first(document, with_steps=False)
@@ -105,7 +105,7 @@ def _render_summary(document: RackCapacity) -> str:
         # A recommended peak is the way out already, and `--wide` has the other.
         _lines(*([] if methods == ["best_fixed", "peak"] else document["strict_budget_advice"])),
         _lines(
-            *_fallback_lines(document),
+            *fallback_lines(document),
             *verdict.caveats(document),
             *verdict.what_was_read(document),
             *verdict.recorded_draw(document),
@@ -129,13 +129,13 @@ def capacity_page(document: RackCapacity) -> "Page":
     speeds = [
         (name, round(100 * speed)) for name, speed in _present_speeds(document, _methods(document))
     ]
-    page.add(_speed_heading(document), html._speed_bars(speeds))
+    page.add(_speed_heading(document), html.speed_bars(speeds))
     page.add("What to do", html.paragraphs([*advice, *document["strict_budget_advice"]]))
     # Notes that start with "! " are cautions, and go here. The others go under Assumptions.
     cautions = (f"Caution: {line[2:]}" for line in notes if line.startswith("! "))
     basis = (*verdict.what_was_read(document), *verdict.recorded_draw(document), *cautions)
     page.add("What this rests on", html.paragraphs(basis))
-    page.add("With a feed lost", html.paragraphs(_fallback_lines(document)))
+    page.add("With a feed lost", html.paragraphs(fallback_lines(document)))
     page.add("With a second feed", html.paragraphs(_second_feed_lines(document)))
 
     methods = _methods(document)
@@ -291,7 +291,8 @@ def _second_feed_lines(document: RackCapacity) -> Iterator[str]:
         )
 
 
-def _fallback_lines(document: RackCapacity) -> Iterator[str]:
+def fallback_lines(document: RackCapacity) -> Iterator[str]:
+    """Yield what the rack can do with a feed lost."""
     if not (fallback := document.get("fallback")):
         return
     opening = f"With a feed lost ({fallback['watts']:,} W)"

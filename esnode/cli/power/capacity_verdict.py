@@ -174,7 +174,7 @@ def recorded_draw(document: RackCapacity) -> Iterator[str]:
     )
 
 
-def _growth(outlook: CapacityOutlook) -> Iterator[str]:
+def growth(outlook: CapacityOutlook) -> Iterator[str]:
     """Yield how many nodes esnode can add, beside the best fixed limits."""
     if not (added := outlook.get("added_nodes")):
         return
@@ -245,7 +245,7 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
     row = outlook["rows"][0]
     advice = outlook["recommendation"]
     if not (row["missing_watts"] or document.get("is_part_assumed")):
-        yield from _growth(outlook)
+        yield from growth(outlook)
 
     # The first case that applies decides. A recommendation has a `method` if esnode would gain, and
     # a `command` if that set-up is also feasible.

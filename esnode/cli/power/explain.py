@@ -40,7 +40,7 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     esnode power explain gpu-07
     esnode power explain gpu-07 --agent http://gpu-07:9100
     """
-    name, sentences = _explanation(ctx, query_endpoint(ctx), node)
+    name, sentences = explanation(ctx, query_endpoint(ctx), node)
     if as_json:
         document = {"schema": "esnode.power_explanation/1", "node": name, "sentences": sentences}
         echo(json.dumps(document, indent=2))
@@ -50,7 +50,7 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
         echo(textwrap.fill(sentence, width, break_on_hyphens=False, break_long_words=False))
 
 
-def _explanation(
+def explanation(
     ctx: click.Context, endpoint: AgentEndpoint, node: str | None
 ) -> tuple[str, list[str]]:
     """Return the node's name, and the sentences about its cap."""

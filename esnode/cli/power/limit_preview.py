@@ -14,7 +14,7 @@ from cluster.identity.limit_records import LimitAdded
 from esnode.base.clock import unix_seconds
 from esnode.base.times import utc_text
 from esnode.cli.power.other_bounds import with_other_bounds
-from esnode.cli.power.slowdown import _limit_effect
+from esnode.cli.power.slowdown import limit_effect
 from esnode.cli.power.text import figures, whole_watts
 from esnode.model.domain_draw import complete_watts
 from esnode.power.budgets.budgets import cap_changes, parked_slots
@@ -51,7 +51,7 @@ def preview_limit(
     if predicts:
         headings += ["WATTS PER GPU", "SLOWDOWN", "PARKED"]
         for row, target in zip(rows, targets, strict=True):
-            cells, warnings = _limit_effect(
+            cells, warnings = limit_effect(
                 session.endpoint,
                 context.machines,
                 target.config,

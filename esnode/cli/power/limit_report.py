@@ -117,7 +117,7 @@ def report(
         "schema": "esnode.power_limit_report/1",
         "limit": limit,
         "racks": racks,
-        "is_provisional": _is_provisional(limit, records, unix_seconds()),
+        "is_provisional": may_still_change(limit, records, unix_seconds()),
     }
     if as_json:
         echo(json.dumps(document, indent=2))
@@ -127,7 +127,7 @@ def report(
     ctx.exit(0 if all(rack["is_met"] for rack in racks) else EXIT_DEGRADED)
 
 
-def _is_provisional(limit: "LimitDocument", records: "Sequence[LimitRecord]", now: float) -> bool:
+def may_still_change(limit: "LimitDocument", records: "Sequence[LimitRecord]", now: float) -> bool:
     """Whether the records may still change."""
     end = max((record["end_unix_seconds"] for record in records), default=0)
     return now < min(end, limit["end_unix_seconds"]) + _FINAL_SECONDS

@@ -66,7 +66,7 @@ def join(
     """
     from esnode.cli.power.other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_change, preview_join
-    from esnode.cli.power.slowdown import _newcomer_warnings, change_slowdown
+    from esnode.cli.power.slowdown import change_slowdown, newcomer_warnings
 
     floor_watts = watts_or_none("--floor", floor)
     seconds = seconds_of("--timeout", timeout)
@@ -87,7 +87,7 @@ def join(
         slowdown = with_other_bounds(slowdown, context, [layout.config])
         echo(preview_change(layout.effect, context.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(plan.command, plan.machine.name), err=as_json or not dry_run)
-    unmet = _newcomer_warnings(operator.agent.endpoint, plan.machine)
+    unmet = newcomer_warnings(operator.agent.endpoint, plan.machine)
     for line in (*plan.notes, *unmet):
         note(f"! {line}")
     if not dry_run:
@@ -104,7 +104,7 @@ def join(
 
 def _default_slot(operator: "Operator", node: str) -> str:
     """Return the slot that `cluster join` proposed, or the one that the node already has."""
-    from esnode.cli.shared.slot_advice import _free_slot
+    from esnode.cli.shared.slot_advice import free_slot
     from esnode.power.budgets.inventory import read_machines
     from esnode.power.budgets.node_lookup import find_machine
     from esnode.power.wiring.ids import rack_tag, rack_tag_in
@@ -115,7 +115,7 @@ def _default_slot(operator: "Operator", node: str) -> str:
     for slot in domain["slots"]:
         if slot["node_id"] == machine.node_id.hex():
             return slot["slot"]
-    proposed = _free_slot(domain, machine.name)
+    proposed = free_slot(domain, machine.name)
     tag = rack_tag(machine.rack)
     if any(rack_tag_in(summary["id"]) == tag for summary in cluster.get("domains", ())):
         fail(

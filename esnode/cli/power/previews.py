@@ -72,7 +72,7 @@ def _draw_text(machine: "InventoryNode | None") -> str:
     return ("~" if machine.is_draw_estimated else "") + whole_watts(machine.draw_watts)
 
 
-def _summarize_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
+def summarize_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
     """Preview a first budget with all its warnings, but without a row for each node."""
     genesis = plan.genesis
     names = [slot.machine.name for slot in plan.slots if slot.machine]
@@ -84,7 +84,7 @@ def _summarize_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int 
     )
 
 
-def _preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
+def preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
     """Preview the first budget of `power budget set`, for a reader who knows only the tutorial.
 
     If every slot is a node with an equal share, the slots and shares say nothing, and are left out.

@@ -102,7 +102,10 @@ def recover(
         evidence=evidence,
         timeout_seconds=seconds,
     )
-    echo(_preview(plan.known, plan.power, plan.jobs, plan.missing), err=as_json or not dry_run)
+    echo(
+        recovery_preview(plan.known, plan.power, plan.jobs, plan.missing),
+        err=as_json or not dry_run,
+    )
     document = plan.preview
     for text in stranded_job_notes(document):
         note(f"note: {one_line(text)}")
@@ -117,14 +120,14 @@ def recover(
     if as_json:
         echo(json.dumps(document, indent=2))
     elif not dry_run:
-        echo(_outcome(list(plan.power), jobs, errors, plan.missing))
+        echo(recovery_outcome(list(plan.power), jobs, errors, plan.missing))
     # A preview succeeds if each job has a node to go to.
     is_done = all(job["to_node"] if dry_run else job["is_recovered"] for job in jobs)
     if errors or plan.missing or not is_done:
         ctx.exit(EXIT_DEGRADED)
 
 
-def _preview(
+def recovery_preview(
     known: Sequence[KnownNode],
     power: Mapping[KnownNode, Sequence[PowerRecovery]],
     jobs: Sequence[RecoveryJob],
@@ -163,12 +166,13 @@ def _job_label(job: RecoveryJob) -> str:
     return one_line(f"{job['name']} ({job['id']}, {job['user']})")
 
 
-def _outcome(
+def recovery_outcome(
     dead: Sequence[KnownNode],
     jobs: Sequence[RecoveredJob],
     errors: Sequence[str],
     lost: Mapping[str, str],
 ) -> str:
+    """Describe what a recovery did to the nodes, their power and their jobs."""
     lines = [f"{node.label} is removed and no longer holds its name" for node in dead]
     lines += [f"power was NOT recovered: {error}" for error in errors]
     lines += [f"jobs of {node.name}: {lost[node.id]}" for node in dead if node.id in lost]

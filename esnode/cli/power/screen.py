@@ -39,7 +39,7 @@ from esnode.views.text.cluster_text import (
     percent,
     quantity,
 )
-from esnode.views.text.columns import ALWAYS, Column, _watts_text
+from esnode.views.text.columns import ALWAYS, Column, watts_text
 from esnode.views.text.draw import domain_draw_text, headroom_text
 from esnode.views.text.freeze import freeze_line
 from esnode.views.text.limits import limit_facts
@@ -315,7 +315,7 @@ def _watts_column(name: str, field: fields.Field[RowT], *, keeps: int) -> Column
 
     def write(row: RowT, units: Units) -> str:
         amount = figure(column.read(row))
-        return UNKNOWN if amount is None else _watts_text(amount, units)
+        return UNKNOWN if amount is None else watts_text(amount, units)
 
     return replace(column, write=write)
 

@@ -10,7 +10,7 @@ from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.sdk.forecast.predictions import predict_present
 
 
-def _with_prediction(
+def with_prediction(
     ctx: click.Context, endpoint: AgentEndpoint, domain: DomainStatus
 ) -> DomainStatus:
     """Return a domain as a `PredictedDomainStatus`; unchanged if no node is in shadow mode."""

@@ -27,21 +27,21 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     esnode power site status row-a
     """
     from esnode.base.inputs.errors import BadValue
-    from esnode.client import _problems_query
+    from esnode.client import problems_query
     from esnode.client.routes import fetch
     from esnode.model.routes.cluster import CLUSTER_STATUS
     from esnode.views.text.folding import ROWS_MAX, summaries_note
     from esnode.views.text.freeze import freeze_line
-    from esnode.views.text.site_tree import _fold_tree, needs_attention, render_tree, site_rows
+    from esnode.views.text.site_tree import fold_tree, needs_attention, render_tree, site_rows
 
-    query = None if as_json else _problems_query()
+    query = None if as_json else problems_query()
     cluster = fetch(query_endpoint(ctx), CLUSTER_STATUS, query=query)
     try:
         rows = site_rows(cluster, domain)
     except BadValue as error:
         fail(str(error), code=EXIT_USAGE)
     document = {"schema": "esnode.site_status/1", "domains": rows}
-    unfolded_rows, summaries = _fold_tree(rows, ROWS_MAX)
+    unfolded_rows, summaries = fold_tree(rows, ROWS_MAX)
     if summaries:
         verdict = f"{sum(map(needs_attention, rows)):,} of {len(rows):,} domains have a problem."
         tree = render_tree(unfolded_rows) if unfolded_rows else ""

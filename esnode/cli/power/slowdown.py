@@ -68,7 +68,7 @@ def genesis_slowdown(
     layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
     after = Setting(layout, plan.genesis.budget_watts, peak_watts).with_fallback(fallback)
     name = domain_argument(plan.genesis.domain_id)
-    return _describe(
+    return describe(
         socket, machines, None, after, rating_watts=rating_watts, name=name, is_brief=is_brief
     )
 
@@ -89,7 +89,7 @@ def budget_slowdown(
     # The plan's own notes name these nodes' floors, with the command that raises each.
     low_slots = {slot.name for slot in needed_floors(config, machines)}
     noted = {slot.node_id for slot in config.slots if slot.name in low_slots}
-    return _describe(
+    return describe(
         socket,
         machines,
         None if config.is_removed else before,
@@ -111,16 +111,16 @@ def change_slowdown(
         )
         for layout in (plan.before, plan.after)
     )
-    return _describe(socket, machines, before, after)
+    return describe(socket, machines, before, after)
 
 
-def _newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[str]:
+def newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[str]:
     """Describe the conditions that a joining node would not meet. The plan checks its floor."""
     documents = power_documents(read_demand(socket, socket, [machine]))
     return preview_lines(planned_conditions({}, documents))
 
 
-def _limit_effect(
+def limit_effect(
     socket: AgentEndpoint,
     machines: Sequence[InventoryNode],
     config: DomainConfig,
@@ -139,12 +139,12 @@ def _limit_effect(
         peak_watts = config.peak_watts or config.budget_watts
         limited = Setting(layout, min(watts, config.budget_watts), peak_watts, NO_BURSTS)
     expected = forecast(limited, present)
-    cells = _compared(expected, forecast(setting_of(config), present).planned)
+    cells = compared(expected, forecast(setting_of(config), present).planned)
     restrictions = node_warnings(power_documents(readings).values())
     return cells, [*_short_record_note(readings, expected, has_peak=is_mean), *restrictions]
 
 
-def _fallback_effect(
+def fallback_effect(
     socket: AgentEndpoint, machines: Sequence[InventoryNode], layout: Layout, fallback: Fallback
 ) -> str:
     """Describe the caps and the slowdown while a fallback applies."""
@@ -159,15 +159,15 @@ def _fallback_effect(
     for label, load in ((_PRESENT_LOAD, expected), (_FULL_LOAD, busy)):
         caps = load.caps().values()
         span = " to ".join(f"{cap:,}" for cap in sorted({min(caps), max(caps)}))
-        rows.append([label, f"{span} W", *_compared(load, None)])
+        rows.append([label, f"{span} W", *compared(load, None)])
     if empty_slot_count(layout):
-        rows.append([_FULL_RACK, UNKNOWN, *_compared(expected.at_full_load(), None)])
+        rows.append([_FULL_RACK, UNKNOWN, *compared(expected.at_full_load(), None)])
     lines = [table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)]
     lines += _short_record_note(readings, expected, has_peak=bool(peak_watts))
     return "\n".join(lines)
 
 
-def _compared(after: Forecast, before: Prediction | None) -> list[str]:
+def compared(after: Forecast, before: Prediction | None) -> list[str]:
     """Return the cells for watts per GPU and slowdown, each with its old value if that differs."""
     new = _cells(after, after.planned)
     if new == _UNPREDICTED:
@@ -179,7 +179,7 @@ def _compared(after: Forecast, before: Prediction | None) -> list[str]:
     ]
 
 
-def _describe(
+def describe(
     socket: AgentEndpoint,
     machines: Sequence[InventoryNode],
     before: Setting | None,
@@ -231,7 +231,7 @@ def _describe(
     elif any(reading.limited for reading in readings.values()):
         earlier = [load.now for load in loads.values()]
     rows = [
-        [label, *_compared(load, old)]
+        [label, *compared(load, old)]
         for (label, load), old in zip(loads.items(), earlier, strict=True)
     ]
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]

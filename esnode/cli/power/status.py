@@ -93,9 +93,9 @@ def status(
     def predicted(domains: list[DomainStatus]) -> list[DomainStatus]:
         if not any(slot.get("is_observing") for domain in domains for slot in domain["slots"]):
             return domains
-        from esnode.cli.power.shadow import _with_prediction
+        from esnode.cli.power.shadow import with_prediction
 
-        return [_with_prediction(ctx, endpoint, domain) for domain in domains]
+        return [with_prediction(ctx, endpoint, domain) for domain in domains]
 
     def read() -> _Status:
         document = _read_rack(endpoint, rack or rack_id or None)

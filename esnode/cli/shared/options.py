@@ -208,7 +208,7 @@ def locked_state_folder(ctx: click.Context) -> Iterator[Path]:
 
 
 @contextlib.contextmanager
-def _locked_identity_folder(ctx: click.Context) -> Iterator[Path]:
+def locked_identity_folder(ctx: click.Context) -> Iterator[Path]:
     """Like `locked_state_folder`. Inside the block, root has another user's default directory."""
     folder = identity_folder(ctx)
     with locked_state_folder(ctx):

@@ -67,7 +67,7 @@ def _with_node_names(power: NodePowerStatus, names: Mapping[str, str]) -> NodePo
     return named
 
 
-def _free_slot(domain: DomainStatus, name: str) -> str:
+def free_slot(domain: DomainStatus, name: str) -> str:
     """Choose the node's former slot, an empty one, a retired node's, or the first unused name."""
     free = [slot for slot in domain["slots"] if slot["state"] in VACANT_SLOTS]
     free.sort(key=lambda slot: (slot.get("node") != name, slot["state"] != SlotState.EMPTY))
@@ -116,7 +116,7 @@ def slot_hint(power: NodePowerStatus, node: MemberIdentity, failed: Container[st
                 )
         return (
             f"rack {node['rack']} has a power budget, and {name} runs no jobs until it is added: "
-            f"`esnode power join {name} --slot {_free_slot(domain, name)}`"
+            f"`esnode power join {name} --slot {free_slot(domain, name)}`"
             f"{_replacement_hint(domain, name, failed)}"
         )
     return ""

@@ -45,7 +45,7 @@ from esnode.drivers.simulated.machine import (
     Rebooted,
 )
 from esnode.drivers.simulated.parts import CURVES, PARTS
-from esnode.drivers.simulated.physics import _lowest_limit_watts
+from esnode.drivers.simulated.physics import lowest_limit_watts
 from esnode.drivers.simulated.store import Store
 
 FAULT_WORDS = ("xid", "ecc", *(kind for kind in FAULT_KINDS if not kind.startswith(("xid", "ecc"))))
@@ -246,7 +246,7 @@ def _limit_command(context: click.Context, gpu: str, watts: int, path: Path | No
     """
 
     def limit(chosen: Gpu) -> LimitSet:
-        lowest = _lowest_limit_watts(chosen)
+        lowest = lowest_limit_watts(chosen)
         highest = PARTS[chosen.part].limit_max_watts
         if not lowest <= watts <= highest:
             raise click.UsageError(f"WATTS must be from {lowest:g} to {highest:g}")

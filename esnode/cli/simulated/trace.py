@@ -45,13 +45,13 @@ def play_trace(store: Store, file: Path, node: str | None, load: Load) -> None:
         while (elapsed := monotonic_seconds() - started) < duration:
             row = trace.row_at(elapsed)
             watts = {gpu: row[column] for gpu, column in columns.items()}
-            change(store, partial(_load_changes, watts, load), "load --trace")
+            change(store, partial(load_changes, watts, load), "load --trace")
             if sys.stderr.isatty():
                 echo_progress(f"{elapsed:.0f} of {duration:.0f} s")
             # Sleep until the start of the next row.
             time.sleep(step - (monotonic_seconds() - started) % step)
     finally:
-        change(store, partial(_load_changes, dict.fromkeys(columns, 0.0), load), "load --trace")
+        change(store, partial(load_changes, dict.fromkeys(columns, 0.0), load), "load --trace")
         if sys.stderr.isatty():
             echo(err=True)
 
@@ -64,7 +64,7 @@ def _columns(trace: DemandTrace, node: str | None) -> dict[int, int]:
     return {trace.columns[column].gpu: column for column in matching[0]}
 
 
-def _load_changes(watts: Mapping[int, float], load: Load, machine: Machine) -> list[LoadSet]:
+def load_changes(watts: Mapping[int, float], load: Load, machine: Machine) -> list[LoadSet]:
     """Return the loads that draw these watts, within what each GPU can draw."""
     changes = []
     for gpu in machine.gpus:

@@ -71,16 +71,16 @@ class Receiver:
         parts = urlsplit(url)
         if is_alertmanager:
             parts = parts._replace(path=parts.path.rstrip("/").removesuffix(_API_PATH) + _API_PATH)
-        self._configured_url = url
-        self._url = parts._replace(fragment="").geturl()
+        self.configured_url = url
+        self.url = parts._replace(fragment="").geturl()
         known_format = ALERTMANAGER if is_alertmanager else format_of(url)
-        self._format = known_format or WEBHOOK
+        self.format = known_format or WEBHOOK
         self._may_be_ntfy = known_format is None
         """Nothing in the URL of a site's own ntfy server identifies it, but its answer does."""
         self._wait_until = 0.0
         """The end of the receiver's `Retry-After`."""
-        self._attempted_at = 0.0
-        self._host = parts.netloc.rpartition("@")[2]  # the rest of the URL may be a secret
+        self.attempted_at = 0.0
+        self.host = parts.netloc.rpartition("@")[2]  # the rest of the URL may be a secret
         self._retry_seconds = retry_seconds
         self._sender, self._queue = trio.open_memory_channel[Notification](QUEUE_MAX)
         self.is_alertmanager = is_alertmanager
@@ -107,7 +107,7 @@ class Receiver:
             while batch and failures <= len(self._retry_seconds):
                 await trio.sleep(self._retry_seconds[failures - 1] if failures else 0)
                 await trio.sleep_until(self._wait_until)
-                count, answer = await self._deliver_some(batch)
+                count, answer = await self.deliver_some(batch)
                 self.results += Counter(delivered=count)
                 batch = batch[count:]
                 failures = 1 if count else failures + 1
@@ -117,10 +117,10 @@ class Receiver:
 
     async def deliver(self, batch: list[Notification]) -> bool:
         """Try once, without the queue, and return whether the receiver accepted the batch."""
-        _, answer = await self._deliver_some(batch)
+        _, answer = await self.deliver_some(batch)
         return not answer.failure
 
-    async def _deliver_some(self, batch: Sequence[Notification]) -> tuple[int, Answer]:
+    async def deliver_some(self, batch: Sequence[Notification]) -> tuple[int, Answer]:
         """Send the batch in as many messages as it needs, and stop at the first failure.
 
         Returns how many of the first notifications were accepted, and the last answer.
@@ -132,11 +132,11 @@ class Receiver:
         count_max = len(entries)
         answer = Answer("")
         while remaining := entries[accepted : accepted + count_max]:
-            count = self._format.count_fitting(remaining)
-            message = self._format.render(remaining[:count])
-            answer = await post(self._url, message, TIMEOUT_SECONDS)
+            count = self.format.count_fitting(remaining)
+            message = self.format.render(remaining[:count])
+            answer = await post(self.url, message, TIMEOUT_SECONDS)
             if self._may_be_ntfy and is_ntfy_answer(answer.text):
-                self._format = NTFY
+                self.format = NTFY
                 self._may_be_ntfy = False
             elif answer.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and count > 1:
                 count_max = count // 2
@@ -148,12 +148,12 @@ class Receiver:
         # A rate limit in the middle of a large batch is routine: the rest follows.
         is_paced = accepted > 0 and answer.status == HTTPStatus.TOO_MANY_REQUESTS
         failure = "" if is_paced else answer.failure
-        self.error = f"cannot deliver alerts to {self._host}: {failure}" if failure else ""
-        self._attempted_at = trio.current_time()
+        self.error = f"cannot deliver alerts to {self.host}: {failure}" if failure else ""
+        self.attempted_at = trio.current_time()
         return accepted, answer
 
 
-def _make_receivers(config: Config) -> list[Receiver]:
+def make_receivers(config: Config) -> list[Receiver]:
     """Return a receiver for each configured URL."""
     return [
         *(Receiver(url, is_alertmanager=True) for url in dict.fromkeys(config.alertmanager_url)),

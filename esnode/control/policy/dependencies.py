@@ -43,7 +43,7 @@ class PolicyDependencies:
     """Publishes an event."""
     scheduler: "SchedulerService | None" = None
     """The link to an external scheduler, if there is one."""
-    _receivers: "list[Receiver] | None" = None
+    receivers: "list[Receiver] | None" = None
     """The alert receivers, if policies share them with cluster alerts."""
 
     @property

@@ -11,7 +11,7 @@ import trio
 from cluster.base.structs import replace
 from esnode.base.clock import unix_seconds
 from esnode.base.state_file import StateFile
-from esnode.control.alerts.delivery import RESEND_SECONDS, Notification, _make_receivers
+from esnode.control.alerts.delivery import RESEND_SECONDS, Notification, make_receivers
 from esnode.control.guardrails.types import Ticket
 from esnode.control.policy.authorizer import (
     READ_BACK_SECONDS,
@@ -64,7 +64,7 @@ class Enforcer:
         self.table = BindingTable(deps.config.dampening_interval)
         self.violations: Counter[tuple[str, str]] = Counter()
         """Evaluations that met the condition, by policy and GPU."""
-        self.receivers = deps._receivers or _make_receivers(deps.config)
+        self.receivers = deps.receivers or make_receivers(deps.config)
 
     async def start(self) -> None:
         """Restore the effects of the previous run, and start alert delivery."""

@@ -75,12 +75,12 @@ def plan_reserves(
                 requests.setdefault(gpu, _request(f"job {workload.name}", choice))
             elif isinstance(choice, int):
                 requests[gpu] = _request(f"job {workload.name}", choice)
-    for gpu in _short_hold_gpus(snapshot, workloads, setting):
+    for gpu in short_hold_gpus(snapshot, workloads, setting):
         requests.pop(gpu, None)
     return requests
 
 
-def _short_hold_gpus(
+def short_hold_gpus(
     snapshot: Snapshot, workloads: Sequence[Workload], setting: Reserve
 ) -> set[str]:
     """Return the GPUs for which the node, or every job on them, has chosen ``off``."""

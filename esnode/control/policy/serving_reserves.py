@@ -15,7 +15,7 @@ from cluster.base.structs import replace
 from cluster.migration.messages import printable
 from esnode.base.inputs.reserve import AUTO, Reserve
 from esnode.control.executor import ActionExecutor
-from esnode.control.policy.serving_plan import _short_hold_gpus, plan_reserves, server_gpus
+from esnode.control.policy.serving_plan import plan_reserves, server_gpus, short_hold_gpus
 from esnode.control.schedulers.model import SchedulerError
 from esnode.jobs.inventory.workloads import (
     Workload,
@@ -91,7 +91,7 @@ class ServingReserves:
             workloads = self._workloads(snapshot, app.endpoints)
             snapshot = replace(snapshot, app=app)
             requests = plan_reserves(snapshot, workloads, self._setting())
-            short_holds = _short_hold_gpus(snapshot, workloads, self._setting())
+            short_holds = short_hold_gpus(snapshot, workloads, self._setting())
             if now - self._checked_seconds >= _PLACEMENT_SECONDS and self._setting() == AUTO:
                 self._checked_seconds = now
                 self._warn_unplaced(server_gpus(snapshot, workloads) if workloads else {})

@@ -107,7 +107,7 @@ def power_paths(fetch: Fetch, path: str) -> list[str]:
             if any(readings):
                 return paths
             at_zero = at_zero or paths  # some BMCs leave an unused resource at 0 W
-    return _members(fetch, resource, "Mains") or at_zero
+    return collection_members(fetch, resource, "Mains") or at_zero
 
 
 def _sources(fetch: Fetch, resource: object) -> Iterator[list[str]]:
@@ -127,7 +127,7 @@ def _sources(fetch: Fetch, resource: object) -> Iterator[list[str]]:
 
     # Next come the power supplies: those of `PowerSubsystem`, then those of the older `Power`.
     if link := _link(resource, "PowerSubsystem"):
-        supplies = map(fetch, _members(fetch, fetch(link), "PowerSupplies"))
+        supplies = map(fetch, collection_members(fetch, fetch(link), "PowerSupplies"))
         links = [_link(supply, "Metrics") for supply in supplies if not _is_absent(supply)]
         yield links if all(links) else []
     link = _link(resource, "Power")
@@ -162,7 +162,11 @@ def find_server(fetch: Fetch) -> str:
 
     Raises `MeterError` if there is none, or more than one.
     """
-    paths = [path for path in _members(fetch, fetch(ROOT), "Chassis") if GPU_BASEBOARD not in path]
+    paths = [
+        path
+        for path in collection_members(fetch, fetch(ROOT), "Chassis")
+        if GPU_BASEBOARD not in path
+    ]
     chassis_types = {}
     host_counts = {}
     for path in paths:
@@ -212,7 +216,9 @@ def find_pdus(fetch: Fetch) -> list[str]:
     """Return the rack PDUs or, without any, the power shelves."""
     link = _link(fetch(ROOT), "PowerEquipment")
     equipment = fetch(link) if link else None
-    return _members(fetch, equipment, "RackPDUs") or _members(fetch, equipment, "PowerShelves")
+    return collection_members(fetch, equipment, "RackPDUs") or collection_members(
+        fetch, equipment, "PowerShelves"
+    )
 
 
 def _link(resource: object, *path: str) -> str:
@@ -220,7 +226,8 @@ def _link(resource: object, *path: str) -> str:
     return link if isinstance(link, str) else ""
 
 
-def _members(fetch: Fetch, resource: object, name: str) -> list[str]:
+def collection_members(fetch: Fetch, resource: object, name: str) -> list[str]:
+    """Return the paths of the members of a resource's collection."""
     link = _link(resource, name)
     collection = fetch(link) if link else None
     members = lookup(collection, "Members")

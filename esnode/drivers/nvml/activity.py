@@ -78,7 +78,8 @@ def violation_fields(driver_version: str | None) -> dict[str, FieldId]:
     return _POLICY_FIELDS | reasons
 
 
-def _read_core_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+def read_core_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+    """Read the utilization of the GPU's cores and memory."""
     rates = fields.take("utilization_ratio", pynvml.nvmlDeviceGetUtilizationRates, fields.handle)
     if rates is None:
         fields.leave_out_too("memory_utilization_ratio")
@@ -92,7 +93,8 @@ def _read_core_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Va
     }
 
 
-def _read_video_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+def read_video_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+    """Read the utilization of the video encoder and decoder."""
     values: Values = {}
     for what, function in (
         ("encoder_utilization_ratio", pynvml.nvmlDeviceGetEncoderUtilization),
@@ -146,7 +148,7 @@ def read_bar1(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 
 def read_temperatures(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the core temperature and its margin to the limit."""
-    celsius = _take_core_temperature(fields)
+    celsius = take_core_temperature(fields)
     margin: int | None = None
     if hasattr(pynvml, "nvmlDeviceGetMarginTemperature"):
         margin = fields.take(
@@ -232,7 +234,7 @@ def read_draw_now(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     return {
         "power_instant_watts": from_milli(milliwatts or None),
         "power_average_watts": from_milli(draws.get("power_average_watts") or None),
-        "throttle_reasons": _take_throttle_reasons(fields),
+        "throttle_reasons": take_throttle_reasons(fields),
     }
 
 
@@ -257,7 +259,7 @@ def read_clocks(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         "clock_graphics_hertz": take("clock_graphics_hertz", pynvml.NVML_CLOCK_GRAPHICS),
         "clock_video_hertz": take("clock_video_hertz", pynvml.NVML_CLOCK_VIDEO),
         "performance_state": _take_performance_state(fields),
-        "throttle_reasons": _take_throttle_reasons(fields),
+        "throttle_reasons": take_throttle_reasons(fields),
     }
 
 
@@ -292,7 +294,8 @@ def name_throttle_reasons(bits: int) -> tuple[str, ...]:
     )
 
 
-def _take_core_temperature(fields: NvmlFieldReader) -> int | None:
+def take_core_temperature(fields: NvmlFieldReader) -> int | None:
+    """Read the core temperature; None if it is unavailable or implausible."""
     what = "temperature_celsius"
     return _plausible_celsius(what, _take_reported_temperature(fields), fields)
 
@@ -333,7 +336,8 @@ def _take_performance_state(fields: NvmlFieldReader) -> int | None:
     return None
 
 
-def _take_throttle_reasons(fields: NvmlFieldReader) -> tuple[str, ...] | None:
+def take_throttle_reasons(fields: NvmlFieldReader) -> tuple[str, ...] | None:
+    """Read the names of the reasons for which the clocks are lowered."""
     # Driver 535 renamed the function.
     versions = (
         pynvml.nvmlDeviceGetCurrentClocksEventReasons,

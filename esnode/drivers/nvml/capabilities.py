@@ -2,7 +2,7 @@
 
 import pynvml
 
-from esnode.drivers.nvml.faults import _OLDEST_DRIVER_BRANCH
+from esnode.drivers.nvml.faults import OLDEST_DRIVER_BRANCH
 from esnode.drivers.nvml.fields import NvmlFieldReader, Values
 from esnode.drivers.nvml.older_functions import older_driver_model
 from esnode.model.readings.gpu import GpuIdentity, GpuProcess
@@ -15,11 +15,11 @@ _WDDM = 0
 def check_driver_age(version: str | None) -> tuple[Absence, ...]:
     """Report a driver that is older than any that esnode is tested with."""
     branch = (version or "").partition(".")[0]
-    if not (branch.isascii() and branch.isdigit()) or int(branch) >= _OLDEST_DRIVER_BRANCH:
+    if not (branch.isascii() and branch.isdigit()) or int(branch) >= OLDEST_DRIVER_BRANCH:
         return ()
     reason = (
         f"NVIDIA driver {version} is older than the oldest supported one, "
-        f"{_OLDEST_DRIVER_BRANCH}. Values and faults may be missed; upgrade the driver"
+        f"{OLDEST_DRIVER_BRANCH}. Values and faults may be missed; upgrade the driver"
     )
     return (Absence(what="supported driver", reason=reason),)
 

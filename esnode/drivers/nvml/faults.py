@@ -30,7 +30,7 @@ LOST_CODES = frozenset(
 )
 """One device has fallen off the bus, or needs a reset: its handle is invalid."""
 
-_OLDEST_DRIVER_BRANCH = 410
+OLDEST_DRIVER_BRANCH = 410
 
 _ADVICE = {
     pynvml.NVML_ERROR_LIBRARY_NOT_FOUND: (
@@ -51,7 +51,7 @@ _ADVICE = {
         "versions, usually after an upgrade: reload the module or reboot, and restart containers"
     ),
     pynvml.NVML_ERROR_FUNCTION_NOT_FOUND: (
-        f"the NVIDIA driver is older than the oldest supported one, {_OLDEST_DRIVER_BRANCH}: "
+        f"the NVIDIA driver is older than the oldest supported one, {OLDEST_DRIVER_BRANCH}: "
         "upgrade the driver"
     ),
     pynvml.NVML_ERROR_NO_PERMISSION: (

@@ -48,7 +48,7 @@ def read_ecc(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     }
 
 
-def _read_volatile_errors(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+def read_volatile_errors(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the two counts that every new ECC error raises. `read_ecc` explains missing ones."""
     first_absent = len(fields.absent)
     counts = tuple(

@@ -71,7 +71,7 @@ def take_replacement() -> bool:
         return True
 
 
-def _installed_version() -> str | None:
+def installed_version() -> str | None:
     """Return the version in the name of the library file that a new process would load."""
     library = pynvml.nvmlLib
     path = _path_of(library) if system.IS_LINUX and isinstance(library, ctypes.CDLL) else None

@@ -28,8 +28,8 @@ def refreshed(
     """
     gpu = last.identity
     values = activity.read_draw(gpu, fields) | activity.read_energy(gpu, fields)
-    values["throttle_reasons"] = activity._take_throttle_reasons(fields)
-    values["temperature_celsius"] = celsius = to_float(activity._take_core_temperature(fields))
+    values["throttle_reasons"] = activity.take_throttle_reasons(fields)
+    values["temperature_celsius"] = celsius = to_float(activity.take_core_temperature(fields))
     if celsius != last.temperature_celsius:
         values |= activity.read_temperatures(gpu, fields)
     values |= activity.read_memory(gpu, fields)
@@ -38,7 +38,7 @@ def refreshed(
             fields, read_name, last.memory_total_bytes, driver_version=driver_version
         )
     if not NVML_CALLS.is_slow and ("processes" in values or not _is_steady(last, values)):
-        values |= activity._read_core_utilization(gpu, fields)
+        values |= activity.read_core_utilization(gpu, fields)
         values |= activity.read_limits_in_force(gpu, fields)
         values["clock_sm_hertz"] = to_hertz(activity.read_sm_megahertz(fields))
     if any((value is None) != (getattr(last, name) is None) for name, value in values.items()):

@@ -23,8 +23,8 @@ from esnode.drivers.call_stats import NVML_CALLS
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.nvml.activity import (
-    _read_core_utilization,
     read_clocks,
+    read_core_utilization,
     read_draw,
     read_draw_now,
     read_energy,
@@ -52,9 +52,9 @@ from esnode.drivers.nvml.faults import (
 from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields, Values, from_milli
 from esnode.drivers.nvml.identity import MODULE_LIMIT, read_identity
 from esnode.drivers.nvml.library import (
-    _installed_version,
     begin_session,
     end_session,
+    installed_version,
     take_replacement,
 )
 from esnode.drivers.nvml.processes import ReadName, read_processes
@@ -81,7 +81,7 @@ _MILLIWATTS_MAX = 2**32 - 1
 """NVML takes an unsigned 32-bit number, and the binding would wrap a larger one."""
 
 _STEPS = (
-    _read_core_utilization,
+    read_core_utilization,
     read_memory,
     read_temperatures,
     read_draw,
@@ -265,7 +265,7 @@ class Session:
 
     def _check_installed_library(self) -> tuple[Absence, ...]:
         """Report an upgrade without a reboot. The session stays: no new one could set limits."""
-        installed = _installed_version()
+        installed = installed_version()
         module = self._driver_version
         if not installed or module in (None, installed):
             return ()
@@ -293,7 +293,7 @@ class Session:
                 device.has_answered = True
                 return reading
         fields = NvmlFieldReader(device.handle, device.unsupported)
-        values = device.seldom._recall_hardware(device.identity, fields)
+        values = device.seldom.recall_hardware(device.identity, fields)
         device.is_mig_enabled = values["is_mig_enabled"]
         device.unsupported.take_mode(device.is_mig_enabled)
         for step in _STEPS:
@@ -304,7 +304,7 @@ class Session:
         values |= read_limit_control(fields)
         values["are_memory_owners_hidden"] |= are_owners_hidden(fields, processes)
         is_in_use = processes != () or _shows_use(values)
-        values |= device.seldom._recall_usage(device.identity, fields, is_in_use=is_in_use)
+        values |= device.seldom.recall_usage(device.identity, fields, is_in_use=is_in_use)
         reading = GpuReading(
             identity=gpu, processes=processes, absent=tuple(fields.absent), **values
         )

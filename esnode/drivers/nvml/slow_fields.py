@@ -11,22 +11,22 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.base.clock import monotonic_seconds
 from esnode.drivers.nvml.activity import (
-    _read_video_utilization,
     read_bar1,
     read_fans,
+    read_video_utilization,
     read_violations,
 )
 from esnode.drivers.nvml.bounds import read_highest_clocks, read_limit_range, read_thresholds
 from esnode.drivers.nvml.capabilities import read_driver_model
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, Values
 from esnode.drivers.nvml.health import (
-    _read_volatile_errors,
     read_best_pcie,
     read_ecc,
     read_ecc_by_location,
     read_lost_memory,
     read_modes,
     read_pcie,
+    read_volatile_errors,
 )
 from esnode.model.readings.gpu import GpuIdentity
 from esnode.model.readings.host import Absence
@@ -91,7 +91,7 @@ class SlowFieldCache:
         self._changing = _CachedGroup(
             (
                 lambda _, fields: read_violations(fields, violations),
-                _read_volatile_errors,
+                read_volatile_errors,
                 read_lost_memory,
                 read_pcie,
                 read_modes,
@@ -109,7 +109,7 @@ class SlowFieldCache:
             times=STATIC_CACHE_FACTOR,
         )
         self._fans = _CachedGroup((read_fans,))
-        self._usage = _CachedGroup((read_bar1, _read_video_utilization), times=STATIC_CACHE_FACTOR)
+        self._usage = _CachedGroup((read_bar1, read_video_utilization), times=STATIC_CACHE_FACTOR)
         self._was_in_use = False
         self._errors: object = None
         """The volatile ECC totals at the previous call."""
@@ -120,10 +120,10 @@ class SlowFieldCache:
         Raises:
             DeviceGone: the device or the session is invalid.
         """
-        usage = self._recall_usage(identity, fields, is_in_use=True)
-        return usage | self._recall_hardware(identity, fields)
+        usage = self.recall_usage(identity, fields, is_in_use=True)
+        return usage | self.recall_hardware(identity, fields)
 
-    def _recall_hardware(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+    def recall_hardware(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         """Return the values that do not depend on a process."""
         values = self._changing.recall(identity, fields)
         if values["ecc"] != self._errors:  # totals changed: refresh the other counts
@@ -135,7 +135,7 @@ class SlowFieldCache:
         self._fans.times = STATIC_CACHE_FACTOR if has_no_fan else 1
         return lasting | values | fans | {"ecc": lasting["ecc"]}
 
-    def _recall_usage(
+    def recall_usage(
         self, identity: GpuIdentity, fields: NvmlFieldReader, *, is_in_use: bool
     ) -> Values:
         """Return the use of BAR1 and the video engines, which is constant on an unused GPU."""

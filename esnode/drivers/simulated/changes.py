@@ -12,8 +12,6 @@ from msgspec import UNSET
 
 from cluster.base.structs import replace
 from esnode.drivers.simulated.machine import (
-    _POWER_BRAKE,
-    _SUPPLY_FAILED,
     CLEAR,
     COUNTED_FAULTS,
     ECC_CORRECTED,
@@ -22,8 +20,10 @@ from esnode.drivers.simulated.machine import (
     LOST,
     METER_STUCK,
     NVLINK,
+    POWER_BRAKE,
     REFUSE_LIMIT,
     SENSOR_STUCK,
+    SUPPLY_FAILED,
     XID,
     XIDS_KEPT,
     ChangeRefused,
@@ -47,18 +47,18 @@ from esnode.drivers.simulated.machine import (
     Xid,
 )
 from esnode.drivers.simulated.parts import (
-    _EARLIER_LOWEST_WATTS,
     CURVES,
+    EARLIER_LOWEST_WATTS,
     PARTS,
     GpuModel,
     board_variation,
     parse_spec,
 )
 from esnode.drivers.simulated.physics import (
-    _lowest_limit_watts,
     advance,
     chassis_power_watts,
     idle_celsius,
+    lowest_limit_watts,
     operate,
 )
 from esnode.drivers.simulated.slices import check_split
@@ -115,7 +115,7 @@ def _new_gpu(uuid: str, index: int, model: GpuModel, inlet_celsius: float) -> Gp
         limit_in_force_watts=model.limit_default_watts,
         temperature_celsius=idle_celsius(model, uuid, inlet_celsius),
         power_average_watts=board_variation(model.key, uuid).idle_watts,
-        lowest_limit_watts=model.limit_min_watts if model.key in _EARLIER_LOWEST_WATTS else UNSET,
+        lowest_limit_watts=model.limit_min_watts if model.key in EARLIER_LOWEST_WATTS else UNSET,
     )
 
 
@@ -220,7 +220,7 @@ def check_limit(gpu: Gpu, watts: int) -> None:
     model = PARTS[gpu.part]
     if REFUSE_LIMIT in gpu.faults:
         raise ChangeRefused(f"GPU {gpu.index} refuses power limits (simulated fault)")
-    lowest_watts = _lowest_limit_watts(gpu)
+    lowest_watts = lowest_limit_watts(gpu)
     if not lowest_watts <= watts <= model.limit_max_watts:
         raise ChangeRefused(
             f"GPU {gpu.index} ({model.name}) takes {lowest_watts} to"
@@ -319,7 +319,7 @@ def _restart(gpu: Gpu, machine: Machine, event: Rebooted, *, keeps_limit: bool) 
         temperature_celsius=fresh.temperature_celsius if is_cold else gpu.temperature_celsius,
         cooling_ratio=gpu.cooling_ratio,
         faults=tuple(
-            fault for fault in gpu.faults if fault in (REFUSE_LIMIT, _SUPPLY_FAILED, _POWER_BRAKE)
+            fault for fault in gpu.faults if fault in (REFUSE_LIMIT, SUPPLY_FAILED, POWER_BRAKE)
         ),
         mig_profiles=gpu.mig_profiles,
         ecc_corrected_aggregate_total=gpu.ecc_corrected_aggregate_total,

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 from esnode.drivers.simulated.machine import Gpu, Machine
-from esnode.drivers.simulated.parts import _MODULE_CPU_WATTS, CURVES, PARTS, GpuModel
+from esnode.drivers.simulated.parts import CURVES, MODULE_CPU_WATTS, PARTS, GpuModel
 from esnode.drivers.simulated.physics import (
     link_bytes_per_second,
     memory_used_bytes,
@@ -92,7 +92,7 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
 def _module_draw_watts(gpu: Gpu, machine: Machine) -> float:
     module = gpu.index // GPUS_PER_MODULE
     gpus = (other for other in machine.gpus if other.index // GPUS_PER_MODULE == module)
-    return _MODULE_CPU_WATTS + sum(
+    return MODULE_CPU_WATTS + sum(
         operate(other, machine.inlet_celsius).draw_watts for other in gpus
     )
 

@@ -14,9 +14,9 @@ from esnode.drivers.simulated.changes import XID_FELL_OFF_BUS, as_of, boot_id, c
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.detail import read_detail
 from esnode.drivers.simulated.machine import (
-    _SUPPLY_FAILED,
     HANG,
     METER_LOST,
+    SUPPLY_FAILED,
     ChangeRefused,
     ClockLimitSet,
     Event,
@@ -353,7 +353,7 @@ class SimulatedGpus:
 
     def supply(self) -> SupplyReading:
         """Return the sensor of the supply that can fail. Raises `DriverUnavailable`."""
-        is_ok = not any(_SUPPLY_FAILED in gpu.faults for gpu in self._now().gpus)
+        is_ok = not any(SUPPLY_FAILED in gpu.faults for gpu in self._now().gpus)
         state = "Presence detected" if is_ok else "Presence detected, Failure detected"
         return SupplyReading(sensor="PS2 Status", is_ok=is_ok, state=state)
 

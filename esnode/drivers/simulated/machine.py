@@ -19,10 +19,10 @@ HIGH_FLOOR = "high-floor"
 SENSOR_STUCK = "sensor-stuck"
 METER_LOST = "meter-lost"
 METER_STUCK = "meter-stuck"
-_SUPPLY_FAILED = "supply-failed"
-_NEEDS_RESET = "needs-reset"
-_POWER_BRAKE = "power-brake"
-_PERSISTENCE_OFF = "persistence-off"
+SUPPLY_FAILED = "supply-failed"
+NEEDS_RESET = "needs-reset"
+POWER_BRAKE = "power-brake"
+PERSISTENCE_OFF = "persistence-off"
 XID = "xid"
 ECC_CORRECTED = "ecc-corrected"
 ECC_UNCORRECTED = "ecc-uncorrected"
@@ -37,10 +37,10 @@ STANDING_FAULTS = (
     METER_LOST,
     METER_STUCK,
     HIGH_FLOOR,
-    _SUPPLY_FAILED,
-    _NEEDS_RESET,
-    _POWER_BRAKE,
-    _PERSISTENCE_OFF,
+    SUPPLY_FAILED,
+    NEEDS_RESET,
+    POWER_BRAKE,
+    PERSISTENCE_OFF,
 )
 """Faults that last until they are cleared."""
 

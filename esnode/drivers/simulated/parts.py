@@ -230,7 +230,7 @@ B200 = _variant(
 """Source: 1000 W rating (DGX B200 guide, 14.3 kW for eight); memory clock of 3996 MHz (pytorch/ao
 pull request 4002). Some boards idle above their lowest limit, as captured. The rest is fitted."""
 
-_EARLIER_LOWEST_WATTS = {"b200": 500}
+EARLIER_LOWEST_WATTS = {"b200": 500}
 """Machines that a release before 0.6.0 created keep the lowest limit that they had."""
 
 A100 = _variant(
@@ -308,7 +308,7 @@ _GB200 = _variant(
 )
 """A liquid-cooled B200; four make a tray. The chassis share, with the Grace CPU, is assumed."""
 
-_MODULE_CPU_WATTS = 100.0
+MODULE_CPU_WATTS = 100.0
 """The assumed draw of a Grace CPU, which keeps a module within its limit."""
 
 _RTX4090 = _variant(

@@ -17,11 +17,11 @@ import math
 from msgspec import UNSET
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers.simulated.machine import _POWER_BRAKE, HIGH_FLOOR, LOST, Gpu, Machine
+from esnode.drivers.simulated.machine import HIGH_FLOOR, LOST, POWER_BRAKE, Gpu, Machine
 from esnode.drivers.simulated.parts import (
-    _EARLIER_LOWEST_WATTS,
     COMPUTE,
     CURVES,
+    EARLIER_LOWEST_WATTS,
     MEGAHERTZ,
     PARTS,
     SUPPLY_EFFICIENCY_RATIO,
@@ -62,10 +62,11 @@ def board(gpu: Gpu) -> tuple[GpuModel, BoardVariation]:
     return PARTS[gpu.part], board_variation(gpu.part, gpu.uuid)
 
 
-def _lowest_limit_watts(gpu: Gpu) -> int:
+def lowest_limit_watts(gpu: Gpu) -> int:
+    """Return the lowest power limit that a simulated GPU accepts."""
     if gpu.lowest_limit_watts is not UNSET:
         return gpu.lowest_limit_watts
-    return _EARLIER_LOWEST_WATTS.get(gpu.part, PARTS[gpu.part].limit_min_watts)
+    return EARLIER_LOWEST_WATTS.get(gpu.part, PARTS[gpu.part].limit_min_watts)
 
 
 def full_demand_watts(gpu: Gpu, kind: str) -> float:
@@ -91,7 +92,7 @@ def demanded_watts(gpu: Gpu) -> float:
 
 
 def _clock_ratio(gpu: Gpu) -> float:
-    highest = _BRAKE_RATIO if _POWER_BRAKE in gpu.faults else 1.0
+    highest = _BRAKE_RATIO if POWER_BRAKE in gpu.faults else 1.0
     if gpu.clock_limit_megahertz is UNSET:
         return highest
     return min(highest, gpu.clock_limit_megahertz * MEGAHERTZ / PARTS[gpu.part].clock_max_hertz)
@@ -104,7 +105,7 @@ def _limited_watts(gpu: Gpu, demanded: float) -> float:
         draws = [(point.limit_ratio, point.draw_ratio) for point in gpu.sweep]
         draw_ratio = interpolate(draws, gpu.limit_in_force_watts / model.limit_max_watts)
         demanded = min(demanded, max(variation.idle_watts, draw_ratio * model.limit_max_watts))
-    floor = _HIGH_FLOOR_RATIO * _lowest_limit_watts(gpu) if HIGH_FLOOR in gpu.faults else 0.0
+    floor = _HIGH_FLOOR_RATIO * lowest_limit_watts(gpu) if HIGH_FLOOR in gpu.faults else 0.0
     return min(demanded, max(floor, variation.idle_watts, float(gpu.limit_in_force_watts)))
 
 
@@ -221,7 +222,7 @@ def throttle_reasons(gpu: Gpu, operation: OperatingPoint) -> tuple[str, ...]:
         reasons.append("sw_power_cap")
     if operation.is_thermally_held:
         reasons += ["hw_slowdown", "sw_thermal_slowdown", "hw_thermal_slowdown"]
-    if _POWER_BRAKE in gpu.faults:
+    if POWER_BRAKE in gpu.faults:
         reasons += ["hw_slowdown", "hw_power_brake_slowdown"]
     return tuple(dict.fromkeys(reasons))
 
@@ -291,11 +292,11 @@ def chassis_power_watts(machine: Machine) -> float:
         watts += operate(gpu, machine.inlet_celsius).draw_watts
         watts += PARTS[gpu.part].chassis_share_watts
         # A fan's draw grows with the cube of its speed.
-        watts -= PARTS[gpu.part].fans_watts * (1 - _fan_ratio(gpu, machine.inlet_celsius) ** 3)
+        watts -= PARTS[gpu.part].fans_watts * (1 - fan_ratio(gpu, machine.inlet_celsius) ** 3)
     return watts / SUPPLY_EFFICIENCY_RATIO
 
 
-def _fan_ratio(gpu: Gpu, inlet_celsius: float) -> float:
+def fan_ratio(gpu: Gpu, inlet_celsius: float) -> float:
     """Return the speed of the fans that cool a GPU. They follow its heat, so they lag its draw."""
     model, variation = board(gpu)
     full_watts = model.limit_max_watts * variation.demand_ratio

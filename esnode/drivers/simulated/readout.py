@@ -8,13 +8,13 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from cluster.base.structs import replace
-from esnode.drivers.simulated.machine import _NEEDS_RESET, _PERSISTENCE_OFF, Gpu, Machine
+from esnode.drivers.simulated.machine import NEEDS_RESET, PERSISTENCE_OFF, Gpu, Machine
 from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel
 from esnode.drivers.simulated.physics import (
     OperatingPoint,
-    _fan_ratio,
-    _lowest_limit_watts,
     clock_sm_hertz,
+    fan_ratio,
+    lowest_limit_watts,
     memory_used_bytes,
     operate,
     throttle_reasons,
@@ -162,8 +162,8 @@ def read_out(
         power_instant_watts=instant,
         power_limit_requested_watts=float(gpu.limit_requested_watts),
         power_limit_enforced_watts=float(gpu.limit_in_force_watts),
-        power_limit_min_watts=float(_lowest_limit_watts(gpu)),
-        is_persistence_enabled=_PERSISTENCE_OFF not in gpu.faults,
+        power_limit_min_watts=float(lowest_limit_watts(gpu)),
+        is_persistence_enabled=PERSISTENCE_OFF not in gpu.faults,
         energy_joules_total=round(gpu.energy_joules, 3),
         clock_sm_hertz=clock,
         clock_memory_hertz=model.clock_memory_idle_hertz if is_idle else model.clock_memory_hertz,
@@ -175,14 +175,14 @@ def read_out(
             ("power", gpu.power_violation_seconds),
             ("thermal", gpu.thermal_violation_seconds),
         ),
-        recovery_action=_ACTION_GPU_RESET if _NEEDS_RESET in gpu.faults else 0,
+        recovery_action=_ACTION_GPU_RESET if NEEDS_RESET in gpu.faults else 0,
         ecc=_ecc_counts(gpu),
         processes=_processes(gpu, memory_used, read_process_name),
     )
     if model.is_workstation_card:
         reading = replace(
             reading,
-            fan_speed_ratios=(round(max(_FAN_RATIO_MIN, _fan_ratio(gpu, inlet_celsius)), 2),),
+            fan_speed_ratios=(round(max(_FAN_RATIO_MIN, fan_ratio(gpu, inlet_celsius)), 2),),
             processes=(*(reading.processes or ()), _DISPLAY_SERVER),
         )
     return _as_split(reading) if gpu.mig_profiles else reading

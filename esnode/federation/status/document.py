@@ -41,8 +41,8 @@ from esnode.federation.status.rows import (
     STALE_SECONDS,
     NodeRow,
     RackRow,
-    _describe_availability,
     build_rack_row,
+    describe_availability,
     describe_counts,
     describe_coverage,
     describe_gpus,
@@ -157,7 +157,7 @@ def disagreements(
     return tuple(itertools.islice(differing, DISAGREEMENTS_MAX))
 
 
-def _cluster_steps(
+def cluster_steps(
     snapshot: ClusterSnapshot, views: Sequence[RemoteView] | None
 ) -> Steps[ClusterStatus]:
     """Build the document. Each `yield` lets other tasks run, as a large cluster takes long."""
@@ -207,7 +207,7 @@ def _cluster_steps(
             "state": cluster_state(rows, warnings, is_unanswered=snapshot.view.gossip.is_isolated),
             "view": _describe_view(snapshot, views),
             "nodes": describe_counts(counts),
-            "versions": _versions(rows, racks),
+            "versions": count_versions(rows, racks),
             "freezes": [describe_freeze(freeze) for freeze in snapshot.faults.freezes],
             "power": _cluster_power(snapshot, racks, upper_domains, counts),
             "gpus": describe_gpus(
@@ -215,7 +215,7 @@ def _cluster_steps(
                 _sum_counts([rack.state.gpu_busy_count for rack in racks]),
                 _sum_counts([rack.state.gpu_healthy_count for rack in racks]),
             )
-            | _describe_availability([rack.state for rack in racks])
+            | describe_availability([rack.state for rack in racks])
             | describe_coverage(racks),
             "jobs": describe_jobs(add_jobs([rack.state.jobs for rack in racks])),
         },
@@ -296,7 +296,8 @@ def _cluster_power(
     )
 
 
-def _rack_steps(snapshot: ClusterSnapshot, rack: RackId) -> Steps[RackDetail | None]:
+def rack_steps(snapshot: ClusterSnapshot, rack: RackId) -> Steps[RackDetail | None]:
+    """Build one rack's document in steps; None if the rack is unknown."""
     rows = yield from _node_row_steps(snapshot)
     rack_nodes = [row for row in rows if row.rack == rack]
     if not rack_nodes:
@@ -545,7 +546,7 @@ def _describe_remote_view(view: RemoteView, names: Mapping[NodeId, str]) -> Peer
     }
 
 
-def _versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[str, int]:
+def count_versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[str, int]:
     """Count nodes by agent version, using rack summaries where node states are missing."""
     summarized = {rack.rack for rack in racks if rack.source == "summary"}
     states = (row.state for row in rows if row.rack not in summarized)

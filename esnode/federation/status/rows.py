@@ -37,11 +37,11 @@ from cluster.status.work import add_gpu_counts
 from esnode.base.times import utc_text
 from esnode.federation.status.condition_flags import OVERHEATING, THERMAL_SLOWDOWN, conditions_of
 from esnode.model.documents.cluster import (
+    MemberGpus,
     MemberStatus,
     PowerTotals,
     Quantity,
     RackStatus,
-    _MemberGpus,
 )
 from esnode.model.documents.cluster_parts import MemberCertificate
 from esnode.model.documents.verdict import RackVerdict
@@ -342,7 +342,7 @@ def describe_rack(row: RackRow) -> RackStatus:
             total_draw=row.total_draw,
         ),
         "gpus": describe_gpus(state.gpu_count, state.gpu_busy_count, state.gpu_healthy_count)
-        | _describe_availability([state])
+        | describe_availability([state])
         | describe_coverage([row]),
         "temperature_max_celsius": quantity(
             state.temperature_max_celsius, age_seconds=row.age_seconds, source="gpus"
@@ -450,7 +450,7 @@ def describe_coverage(racks: Sequence[RackRow]) -> dict[str, int | None]:
     return {"known_count": known_count, "node_count": nodes_count}
 
 
-def _describe_availability(racks: Sequence[RackState]) -> dict[str, int | None]:
+def describe_availability(racks: Sequence[RackState]) -> dict[str, int | None]:
     """Count the racks' GPUs by availability. As in the total, a dark rack has none."""
     counts = add_gpu_counts(
         [rack.work.gpus if rack.work else None for rack in racks if rack.gpu_count is not None]
@@ -493,7 +493,7 @@ def _add_age(total: Total, seconds: float | None) -> Total:
     )
 
 
-def _node_gpus(state: NodeState | None, age: float | None) -> _MemberGpus:
+def _node_gpus(state: NodeState | None, age: float | None) -> MemberGpus:
     if state is None:
         return {
             "total": None,

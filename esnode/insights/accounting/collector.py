@@ -16,7 +16,7 @@ from esnode.base.clock import unix_seconds
 from esnode.base.thread_pools import thread_pool
 from esnode.base.times import utc_text
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, _by_name, ask_all, unique_name
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_all, by_name, unique_name
 from esnode.federation.peers import PeerNode
 from esnode.insights.accounting.usage import HOUR_SECONDS, UsagePage, UsageQuery
 
@@ -100,7 +100,7 @@ async def collect_report(
                     answers.append((name, rack, merged))
                     return
 
-    namesakes = _by_name(members)
+    namesakes = by_name(members)
     timeout_seconds = _ALL_SECONDS + min(_MORE_SECONDS_MAX, len(members) // _NODES_PER_SECOND)
     with trio.move_on_after(timeout_seconds):
         async with trio.open_nursery() as nursery:

@@ -20,7 +20,7 @@ from esnode.insights.aiops import dips
 from esnode.insights.aiops.dips import Symptom
 from esnode.insights.aiops.model import Cause, Finding, GpuSample, Incident, Observation
 from esnode.insights.aiops.ranking import Dip, rank
-from esnode.insights.aiops.throttling import _lowered_by, is_at_limit
+from esnode.insights.aiops.throttling import is_at_limit, lowered_by
 from esnode.model.codes import ReasonCode
 
 HISTORY_SECONDS = 300.0
@@ -274,7 +274,7 @@ def _blamed_source(dip: Dip, causes: list[Finding], history: list[Observation]) 
         ReasonCode.CLOCK_LOCKED,
     ):
         return ""
-    return _lowered_by(dip.uuid, history)
+    return lowered_by(dip.uuid, history)
 
 
 def _has_new_limit_source(dip: OpenDip, recent: list[GpuSample]) -> bool:

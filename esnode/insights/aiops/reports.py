@@ -29,13 +29,14 @@ def describe_reports(reports: Mapping[str, Report], unreachable: Mapping[str, st
     return {
         "schema": SCHEMA,
         "rca_events": [{"node": node, **incident.describe()} for node, incident in incidents],
-        "risk_assessments": [{"node": node, **_describe_risk(gpu)} for node, gpu in gpus],
+        "risk_assessments": [{"node": node, **describe_risk(gpu)} for node, gpu in gpus],
         "warnings": [f"{node}: {text}" for node in nodes for text in reports[node].warnings],
         "unreachable": dict(unreachable),
     }
 
 
-def _describe_risk(gpu: Assessment) -> RiskRow:
+def describe_risk(gpu: Assessment) -> RiskRow:
+    """Return a GPU's risk assessment as JSON."""
     return {
         "gpu_id": gpu.gpu_id,
         "index": gpu.index,

@@ -16,7 +16,7 @@ from esnode.federation.events import ClusterEvents
 from esnode.federation.status.condition_flags import OVERHEATING, THERMAL_SLOWDOWN
 from esnode.insights.aiops.engine import Context, Engine
 from esnode.insights.aiops.model import CONFIDENCE, Incident, Temperature
-from esnode.insights.aiops.reports import Report, _describe_risk
+from esnode.insights.aiops.reports import Report, describe_risk
 from esnode.insights.aiops.risk_tracker import Assessment
 from esnode.insights.aiops.state_file import AiopsFile, State
 from esnode.jobs.manager import WorkloadManager
@@ -150,7 +150,7 @@ class AiopsService:
         report = self.report(is_summary=True)
         return {
             "rca_events": [incident.describe() for incident in report.incidents],
-            "risk_assessments": list(map(_describe_risk, report.assessments)),
+            "risk_assessments": list(map(describe_risk, report.assessments)),
         }
 
     def _ongoing_count(self) -> int:

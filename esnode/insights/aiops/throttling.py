@@ -107,7 +107,7 @@ def clock_findings(
             next_step=next_step,
         )
     if is_lowered and not is_thermal_cap:
-        code, source, next_step = _LIMIT_SOURCES.get(_lowered_by(uuid, history), _UNKNOWN_SOURCE)
+        code, source, next_step = _LIMIT_SOURCES.get(lowered_by(uuid, history), _UNKNOWN_SOURCE)
         change = f"from {before.limit_watts:.0f} to {now.limit_watts:.0f} W"
         yield _power(code, f"the power limit of {gpu} was lowered {change} by {source}", next_step)
     if "hw_power_brake_slowdown" in reasons:
@@ -125,7 +125,7 @@ def clock_findings(
         )
 
 
-def _lowered_by(uuid: str, history: Sequence[Observation]) -> str:
+def lowered_by(uuid: str, history: Sequence[Observation]) -> str:
     """Return what set a GPU's limit. After a claim ends, its limit stays until the next write."""
     now = history[-1].gpus[uuid]
     if now.limit_source != "rack":

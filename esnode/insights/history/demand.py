@@ -75,9 +75,9 @@ class DemandRecorder(Recorder):
             yield record.BUDGET, min([config.budget_watts, *limits.values()])
         if verdict := self._verdict():
             draw_watts = verdict["draw_watts"] if verdict["is_draw_complete"] else None
-            yield record._RACK_DRAW, draw_watts
-            yield record._RACK_CAPS, verdict["caps_watts"]
-            yield record._RACK_PEAK, verdict["peak_watts"]
+            yield record.RACK_DRAW, draw_watts
+            yield record.RACK_CAPS, verdict["caps_watts"]
+            yield record.RACK_PEAK, verdict["peak_watts"]
 
 
 def _node_samples(snapshot: Snapshot) -> Iterator[tuple[str, float | None]]:

@@ -13,7 +13,7 @@ from esnode.model.documents.history import HistorySeries, SeriesSummary
 
 POINTS_MAX = 200_000
 _LINES_PER_PIECE = 1000
-_Reduce = Callable[[list[float]], float]
+Reduce = Callable[[list[float]], float]
 
 
 class TooManyPoints(Exception):
@@ -42,7 +42,8 @@ def _legacy_lines(query: Query) -> Iterator[str]:
             separator = "\n"
 
 
-def _mean(values: list[float]) -> float:
+def mean_of(values: list[float]) -> float:
+    """Return the arithmetic mean."""
     return sum(values) / len(values)
 
 
@@ -51,7 +52,7 @@ def summarize(
     *,
     step_ms: int,
     is_rate: bool,
-    reduce: Callable[[str], _Reduce] = lambda name: _mean,
+    reduce: Callable[[str], Reduce] = lambda name: mean_of,
 ) -> Iterator[HistorySeries]:
     """Yield each series that has data, with one point per step unless `step_ms` is 0.
 
@@ -79,7 +80,7 @@ def rates(points: Iterable[Point]) -> Iterator[Point]:
 
 
 def _per_step(
-    points: Iterable[Point], from_ms: int, step_ms: int, reduce: _Reduce
+    points: Iterable[Point], from_ms: int, step_ms: int, reduce: Reduce
 ) -> Iterator[Point]:
     for step, group in groupby(points, lambda point: (point[0] - from_ms) // step_ms):
         yield from_ms + step * step_ms, reduce([value for _, value in group])

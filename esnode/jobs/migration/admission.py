@@ -223,7 +223,7 @@ class JobAdmission:
             self._refused_users[owner.uid] = owner.user or f"user {owner.uid}", self.unix_clock()
         return refusal
 
-    def _unknown_users(self) -> list[str]:
+    def unknown_users(self) -> list[str]:
         """Return the users whose jobs were recently refused for want of a matching account."""
         now = self.unix_clock()
         for uid, (_, refused_at) in list(self._refused_users.items()):

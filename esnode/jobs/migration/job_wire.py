@@ -33,7 +33,7 @@ from esnode.jobs.model.spec_parser import SpecRefused, document_of, spec_of
 from esnode.jobs.process.file_versions import Versions, acceptable_versions
 from esnode.jobs.process.runnable import PATHS_MAX, named_paths
 from esnode.model.job_states import Phase
-from esnode.model.uncoded_text import _is_spec_rejection
+from esnode.model.uncoded_text import is_spec_rejection
 
 MOVES_MAX = 8
 """How many of a job's latest migration times are sent."""
@@ -146,7 +146,7 @@ def why_newer_agent_is_needed(spec: JobSpec) -> str:
 
 def explain_refusal(reason: str, spec: JobSpec) -> str:
     """Replace an older agent's complaint about an unknown field with the remedy."""
-    if not _is_spec_rejection(reason):
+    if not is_spec_rejection(reason):
         return reason
     return why_newer_agent_is_needed(spec) or reason
 

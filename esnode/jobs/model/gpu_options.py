@@ -80,10 +80,10 @@ def on_own_gpus(command: Sequence[str], environment: Mapping[str, str]) -> list[
         is_default = choice.prefix.startswith("--include") and choice.gpus_count == len(gpus)
         corrected = choice.prefix + ",".join(gpus[: choice.gpus_count])
         words[choice.start : choice.stop] = [corrected] if choice.prefix and not is_default else []
-    start = _after(words, "accelerate", "launch")
+    start = after(words, "accelerate", "launch")
     if start is not None and not any(word.startswith(_ACCELERATE_IDS) for word in words):
         words.insert(start, "--gpu_ids=all")  # or its configuration file would choose the GPUs
-    if (start := _after(words, "enroot", "start")) is not None:  # enroot clears the environment
+    if (start := after(words, "enroot", "start")) is not None:  # enroot clears the environment
         names = (name for name in GPU_VARIABLES if name in environment)
         words[start:start] = [word for name in names for word in ("--env", name)]
     return words
@@ -105,7 +105,7 @@ def uncorrectable_choice(command: Sequence[str], gpus_count: int) -> str:
 
 def choice_in_script(text: str) -> str:
     """Return the code by which a script seems to choose its own GPUs; empty if there is none."""
-    code = _without_comments(text)
+    code = without_comments(text)
     matches = (re.search(pattern, code) for pattern in _CHOICES_IN_SCRIPTS)
     return next((" ".join(match[0].replace("\\\n", "").split()) for match in matches if match), "")
 
@@ -115,7 +115,7 @@ def container_choice_in_script(text: str) -> str:
 
     The container engine runs outside the job, so it counts all of the node's GPUs.
     """
-    code = _without_comments(text)
+    code = without_comments(text)
     if UUIDS_VARIABLE not in code and (match := _COMPOSE.search(code)):
         return match[1]  # its GPUs are in a file, which no wrapper translates
     for command in _CONTAINER_RUN.findall(code):
@@ -124,7 +124,8 @@ def container_choice_in_script(text: str) -> str:
     return ""
 
 
-def _without_comments(text: str) -> str:
+def without_comments(text: str) -> str:
+    """Remove the lines of a script that are only a comment."""
     return "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("#"))
 
 
@@ -135,9 +136,9 @@ def _choices(command: Sequence[str]) -> Iterator[Choice]:
             yield Choice(position, position + 1, _count(match[3]), match[1], match[2])
         elif _UNSETS.fullmatch(" ".join(command[position : position + 2])):
             yield Choice(position, position + 2, None, "")
-    if (start := _after(command, "deepspeed")) is not None:
+    if (start := after(command, "deepspeed")) is not None:
         yield from _deepspeed_choices(command, start)
-    if (start := _after(command, "accelerate", "launch")) is not None:
+    if (start := after(command, "accelerate", "launch")) is not None:
         for position in range(start, len(command)):
             name, value, stop = _option_at(command, position)
             if name.endswith(".py"):
@@ -177,7 +178,7 @@ def _option_at(command: Sequence[str], position: int) -> tuple[str, str, int]:
     return name, "".join(command[position + 1 : position + 2]), position + 2
 
 
-def _after(command: Sequence[str], program: str, *verb: str) -> int | None:
+def after(command: Sequence[str], program: str, *verb: str) -> int | None:
     """Return where a program's arguments begin, even behind a wrapper such as `uv run`."""
     found = None
     for position, word in enumerate(command):

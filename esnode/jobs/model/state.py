@@ -109,7 +109,7 @@ class JobTable:
         """Return one snapshot record per job, for compaction."""
         return tuple(
             JobSnapshot(
-                job=job.id, epoch=job.epoch, at_unix_seconds=at_unix_seconds, state=_state_of(job)
+                job=job.id, epoch=job.epoch, at_unix_seconds=at_unix_seconds, state=state_of(job)
             )
             for job in self._jobs.values()
         )
@@ -473,7 +473,8 @@ def _restore_field(spec: JobSpec, key: SpecKey) -> JobSpec:
     return restored if key.needs_later_release(value) and _stored_text(key, value) == text else spec
 
 
-def _state_of(job: Job) -> str:
+def state_of(job: Job) -> str:
+    """Serialize a job's whole state."""
     document = asdict(replace(job, spec=None))
     document["spec"] = None if job.spec is None else _stored_document(job.spec)
     return json.dumps(document, separators=(",", ":"))

@@ -57,7 +57,7 @@ peer normally reports first that its job is passed over."""
 PASSED_OVER_SECONDS = 60.0
 _AGEING_STEP_SECONDS = 30.0
 """How often the jobs' ages are brought up to date."""
-_DEPARTURE_SECONDS = 2.0
+DEPARTURE_SECONDS = 2.0
 """A very short job may never appear in its new node's report."""
 _FORECAST_SECONDS = 10.0
 _STANDALONE = "this machine"
@@ -200,7 +200,7 @@ class ClusterQueue:
         self._departures = [
             (left_at, node_id, job)
             for left_at, node_id, job in self._departures[-DEPARTURES_MAX:]
-            if abs(now - left_at) < _DEPARTURE_SECONDS and not is_reported(node_id, job)
+            if abs(now - left_at) < DEPARTURE_SECONDS and not is_reported(node_id, job)
         ]
         return tuple((node_id, job) for _, node_id, job in self._departures)
 

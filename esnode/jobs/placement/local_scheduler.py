@@ -371,7 +371,7 @@ class LocalScheduler:
             ),
         )
 
-    def _machine_after_reservations(
+    def machine_after_reservations(
         self, job_table: JobTable, snapshot: Snapshot, now: float
     ) -> NodeCapacity:
         """Return the capacity that a new job would find, behind the jobs that wait."""

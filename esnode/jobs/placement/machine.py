@@ -14,7 +14,7 @@ from esnode.jobs.inventory.holders import describe_holders
 from esnode.jobs.inventory.workloads import Workload, list_workloads
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.state import JobTable
-from esnode.jobs.placement.rules.filters import BASELINE_SLACK_BYTES, _taken
+from esnode.jobs.placement.rules.filters import BASELINE_SLACK_BYTES, taken
 from esnode.jobs.placement.rules.gpu_speed import unlisted_peak
 from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
 from esnode.jobs.placement.rules.queueing import effective_priority
@@ -239,7 +239,7 @@ def is_in_use(gpu: GpuState) -> bool | None:
     capacity = _gpu_capacity(gpu, None, "", PowerHeadroom())
     if capacity.memory_used_bytes is None and capacity.utilization_ratio is None:
         return None
-    return bool(_taken(capacity))
+    return bool(taken(capacity))
 
 
 def _memory_beside_desktop(reading: GpuReading) -> tuple[int | None, int | None]:

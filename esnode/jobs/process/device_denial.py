@@ -17,7 +17,7 @@ from pathlib import Path
 
 import structlog
 
-from esnode.base.syscalls import _syscall
+from esnode.base.syscalls import syscall
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -131,4 +131,4 @@ def _bpf(command: int, attributes: bytes) -> int:
     if number is None:
         raise OSError(errno.ENOSYS, f"bpf(2) is not known on {platform.machine()}")
     buffer = ctypes.create_string_buffer(attributes)
-    return _syscall(number, command, ctypes.addressof(buffer), len(attributes))
+    return syscall(number, command, ctypes.addressof(buffer), len(attributes))

@@ -58,7 +58,7 @@ def _limits(wanted: Mapping[str, int]) -> tuple[dict[str, int], list[str]]:
     """
     limits, notes = {}, []
     for name, value in wanted.items():
-        soft, hard = system._resource_limits(name)
+        soft, hard = system.resource_limits(name)
         floor = 0 if name == "CORE" else soft
         limits[name] = min(hard, max(floor, value, key=_size), key=_size)
         is_ample = name == "NOFILE" and _size(hard) >= _AMPLE_FILES_COUNT

@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
-from esnode.config.load import _AGENT_DIR_VARIABLE
+from esnode.config.load import AGENT_DIR_VARIABLE
 from esnode.jobs.hook import RESUME_ARGUMENTS
 from esnode.jobs.model.caller import CALLER_VARIABLES, caller_process
 from esnode.jobs.model.container_command import container_command
@@ -184,7 +184,7 @@ def launch_document(
     variables = dict(given.environment)
     variables |= gpu_environment(spec, given, hides_other_gpus=hides_other_gpus)
     environment = _environment(job, spec, variables, home, workdir, agent_of(folder.parent))
-    environment[_AGENT_DIR_VARIABLE] = str(folder.parent.parent.absolute())
+    environment[AGENT_DIR_VARIABLE] = str(folder.parent.parent.absolute())
     for name in (*CALLER_VARIABLES, *inherited.dropped_variables):
         environment.pop(name, None)
     caller = caller_process(dict(spec.environment))

@@ -183,13 +183,13 @@ def output_size(folder: Path) -> int:
     """Return the total size of the retained logs in bytes."""
     total = 0
     with contextlib.suppress(OSError):
-        for path in _files(folder):
+        for path in log_files(folder):
             with contextlib.suppress(FileNotFoundError):  # rotated meanwhile
                 total += path.stat().st_size
     return total
 
 
-def _files(folder: Path) -> list[Path]:
+def log_files(folder: Path) -> list[Path]:
     """Oldest first."""
     files = []
     for path in folder.glob(f"{NAME}*"):
@@ -205,7 +205,7 @@ def _open_all(folder: Path, stack: ExitStack) -> list[_Part]:
     Files are opened newest first, so a concurrent rotation can repeat a file but never skip one.
     """
     parts: dict[int, _Part] = {}
-    for number in range(len(_files(folder)) + ROTATIONS_MAX):
+    for number in range(len(log_files(folder)) + ROTATIONS_MAX):
         path = folder / (f"{NAME}.{number}" if number else NAME)
         try:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

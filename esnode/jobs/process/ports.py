@@ -9,7 +9,7 @@ import socket
 import threading
 from collections.abc import Mapping, Sequence
 
-from esnode.jobs.model.gpu_options import _after
+from esnode.jobs.model.gpu_options import after
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.own_port import PORT_VARIABLE
 
@@ -37,7 +37,7 @@ class JobPorts:
             ports = self._given[job] = []
             for _ in range(_TRIES):
                 port = secrets.choice(_PORTS)
-                if not any(port in given for given in self._given.values()) and _is_free(port):
+                if not any(port in given for given in self._given.values()) and is_free(port):
                     ports.append(port)
                 if len(ports) == 2:
                     master, own = map(str, ports)
@@ -65,7 +65,7 @@ def on_own_port(command: Sequence[str], port: str | None) -> list[str]:
     """Return the command with this port for its launcher, unless the command names one."""
     words = list(command)
     for launcher, options in _LAUNCHER_OPTIONS.items():
-        start = _after(words, *launcher)
+        start = after(words, *launcher)
         has_script = start is not None and any(word.endswith(".py") for word in words[start:])
         is_module = start is not None and not {"-m", "--module"}.isdisjoint(words[start:])
         is_named = any(word.startswith(options) for word in words)
@@ -74,7 +74,8 @@ def on_own_port(command: Sequence[str], port: str | None) -> list[str]:
     return words
 
 
-def _is_free(port: int) -> bool:
+def is_free(port: int) -> bool:
+    """Whether a TCP port can be bound."""
     try:
         with socket.socket() as probe:
             probe.bind(("", port))

@@ -19,8 +19,8 @@ from esnode.jobs.model.program import PATH
 from esnode.jobs.model.spec import JobSpec
 
 PATHS_MAX = 32
-_SHELLS = ("sh", "bash", "dash", "zsh")
-_BEFORE_A_SCRIPT = (*_SHELLS, "python", "python3", "source", "exec", "&&", ";")
+SHELLS = ("sh", "bash", "dash", "zsh")
+_BEFORE_A_SCRIPT = (*SHELLS, "python", "python3", "source", "exec", "&&", ";")
 """The word after one of these is taken for a script."""
 SCRIPT_SUFFIXES = (".py", ".sh", ".bash", ".sbatch", ".slurm", ".R", ".jl", ".js", ".pl", ".ipynb")
 FETCHING_PROGRAMS = ("cp", "ln", "git", "tar", "unzip", "curl", "wget", "rsync")
@@ -58,7 +58,7 @@ def _script_names(command: Sequence[str]) -> Iterator[str]:
             module = word.replace(".", "/")
             yield from (f"{module}.py", f"{module}/__main__.py")
         # The word after a shell's `-c`, or a combination such as `-lc`, is a command line.
-        elif re.fullmatch("-[a-z]*c", before) and os.path.basename(command[0]) in _SHELLS:
+        elif re.fullmatch("-[a-z]*c", before) and os.path.basename(command[0]) in SHELLS:
             lexer = shlex.shlex(word, posix=True, punctuation_chars=True)
             lexer.whitespace_split = True
             with contextlib.suppress(ValueError):  # unbalanced quotes: the shell will report them

@@ -346,7 +346,7 @@ class JobRunner:
         is_new_boot = is_over and self.has_rebooted()
         self.is_of_earlier_boot = is_new_boot
         if status.is_ended:
-            return await self._confirm_gpus_released(_end_of(status, job, is_new_boot=is_new_boot))
+            return await self._confirm_gpus_released(end_of(status, job, is_new_boot=is_new_boot))
         if status.is_supervised:
             unsaved = "" if self._has_saved else self.save_failure or _NO_SAVE_IN_TIME
             self.error = status.error or self._unpersisted_error or unsaved
@@ -361,7 +361,7 @@ class JobRunner:
 
         # The supervisor did record how the job exited.
         if status.end:
-            return await self._confirm_gpus_released(_end_of(status, job, is_new_boot=is_new_boot))
+            return await self._confirm_gpus_released(end_of(status, job, is_new_boot=is_new_boot))
         if not status.may_have_run:
             return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
         reason = MACHINE_RESTARTED if is_new_boot else SUPERVISOR_GONE
@@ -517,7 +517,7 @@ class JobRunner:
         return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._limiter)
 
 
-def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> AttemptEnd:
+def end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> AttemptEnd:
     """Convert the status of an ended attempt. `is_new_boot` says that the node has
     rebooted since.
     """

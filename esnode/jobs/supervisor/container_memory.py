@@ -10,7 +10,7 @@ import os
 import time
 
 from esnode.base.oom import count_oom_kills
-from esnode.jobs.supervisor.processes import EnvironmentReader, _all_pids
+from esnode.jobs.supervisor.processes import EnvironmentReader, all_pids
 
 CGROUP_ROOT = "/sys/fs/cgroup"
 _POLL_SECONDS = 0.025
@@ -25,7 +25,7 @@ class ContainerMemory:
 
     def __init__(self, job_id: str) -> None:
         self._tag = f"ESNODE_JOB_ID={job_id}".encode()
-        self._searches = dict.fromkeys(_all_pids(), _SEARCHES_PER_PROCESS)
+        self._searches = dict.fromkeys(all_pids(), _SEARCHES_PER_PROCESS)
         """How often each process was examined."""
         self._environments = EnvironmentReader()
         self._is_closed = False
@@ -51,7 +51,7 @@ class ContainerMemory:
 
     def _find_cgroup(self) -> str:
         """Return the memory cgroup of a new process in a container that has the job's tag."""
-        self._searches = {pid: self._searches.get(pid, 0) + 1 for pid in _all_pids()}
+        self._searches = {pid: self._searches.get(pid, 0) + 1 for pid in all_pids()}
         young = (pid for pid, count in self._searches.items() if count <= _SEARCHES_PER_PROCESS)
         paths = {pid: path for pid in young if (path := _container_cgroup(pid))}
         answers, _ = self._environments.read(paths)

@@ -19,7 +19,7 @@ from esnode.jobs.supervisor.output_record import (
     cut_mark,
     read_record,
 )
-from esnode.jobs.supervisor.spawn import _take_user
+from esnode.jobs.supervisor.spawn import take_user
 
 _COPY_SECONDS = 20.0
 """A hung file system blocks the supervisor for this long, once."""
@@ -96,7 +96,7 @@ class LongOutput:
             os.makedirs(FALLBACK_FOLDER, mode=0o700, exist_ok=True)
             if os.geteuid() == 0:
                 os.chown(FALLBACK_FOLDER, launch["uid"], launch["gid"], follow_symlinks=False)
-            _take_user(launch)
+            take_user(launch)
             os.umask(0o077)
             path = record["path"] or self._new_path()
             return {"path": path, "kept_bytes": _append(path, record, sources)}

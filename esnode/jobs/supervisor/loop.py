@@ -29,7 +29,7 @@ from esnode.jobs.supervisor.processes import (
     Cgroup,
     EnvironmentReader,
     ProcessSet,
-    _all_pids,
+    all_pids,
     descendants,
     is_log_filter,
     kill_everyone,
@@ -448,7 +448,7 @@ class JobSupervisor:
         # A running shell would start its next command as soon as the saver exits.
         if shells := {pid: near[pid] for pid in deferred if roles.runs_next_command(pid)}:
             signal_each(shells, signal.SIGSTOP)
-        earlier_pids = _all_pids()
+        earlier_pids = all_pids()
         self._note_abandoned(near)
         self.ask({pid: ticks for pid, ticks in near.items() if pid not in deferred})
         # This search comes after the first signals, because a hung process delays it.

@@ -337,7 +337,7 @@ def tagged_processes(
     return processes
 
 
-def _all_pids() -> set[int]:
+def all_pids() -> set[int]:
     """Return the pids that exist now, without inspecting any process."""
     return {int(name) for name in os.listdir("/proc") if name.isdecimal()}
 

@@ -15,14 +15,14 @@ for _ in "supervisor", "jobs", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
-from esnode.jobs.supervisor.spawn import EXIT_NOT_STARTED, _take_user  # noqa: E402  # needs the path
+from esnode.jobs.supervisor.spawn import EXIT_NOT_STARTED, take_user  # noqa: E402  # needs the path
 
 
 def main() -> int:
     """Replace this process with the command."""
     launch = json.load(sys.stdin)
     try:
-        _take_user(launch)
+        take_user(launch)
         os.chdir(launch["workdir"] if os.path.isdir(launch["workdir"]) else "/")
         os.execvpe(launch["argv"][0], launch["argv"], launch["environment"])
     except OSError as error:

@@ -16,7 +16,7 @@ from typing import Any
 from esnode.jobs.supervisor.interactive import InteractiveTerminal, Relay
 from esnode.jobs.supervisor.pipes import Pipes
 from esnode.jobs.supervisor.processes import Cgroup
-from esnode.jobs.supervisor.spawn import ERROR_BYTES_MAX, _reset_signals, exec_job
+from esnode.jobs.supervisor.spawn import ERROR_BYTES_MAX, exec_job, reset_signals
 
 _SILENCE_SECONDS = 600.0
 """A client makes no exchange while its own output is blocked, as in `| less`."""
@@ -26,7 +26,7 @@ _ONLY_FOR_THE_JOB = ("resume", "files", "notes", "log_copy", "interactive")
 
 def run_session(launch: dict[str, Any], cgroup: Cgroup, folder: str, *, has_terminal: bool) -> None:
     """Relay the command until it exits or its client has gone. Call with all signals blocked."""
-    _reset_signals()
+    reset_signals()
     signal.signal(signal.SIGPIPE, signal.SIG_IGN)
     # The supervisor's lock must not outlive the supervisor.
     os.closerange(3, max(map(int, os.listdir("/proc/self/fd"))) + 1)

@@ -31,7 +31,7 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int)
     """
     step = ""
     try:
-        _reset_signals()
+        reset_signals()
         os.setsid()
         cgroup.join()
         step = "setting CPU affinity and standard streams"
@@ -47,7 +47,7 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int)
             step = ""
             _submitted_files.restore_scripts(launch)
         step = f"user {launch['uid']}"
-        _take_user(launch)
+        take_user(launch)
         step = str(launch["workdir"])
         os.chdir(launch["workdir"])
         if launch.get("log_copy") and not launch.get("interactive"):
@@ -58,7 +58,7 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int)
         if launch.get("files"):
             _submitted_files.report_changes(launch["files"], changes_record)
         step = launch["argv"][0]
-        _execute(launch["argv"], launch["environment"])
+        execute(launch["argv"], launch["environment"])
     except OSError as error:
         where = step or str(error.filename or "")
         line = f"{where}: {error.strerror}" if where else str(error.strerror)
@@ -69,7 +69,7 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int)
         os._exit(EXIT_NOT_STARTED)
 
 
-def _execute(argv: list[str], environment: dict[str, str]) -> None:
+def execute(argv: list[str], environment: dict[str, str]) -> None:
     """Replace this process, or raise an `OSError` that gives the true cause."""
     try:
         os.execvpe(argv[0], argv, environment)
@@ -116,7 +116,7 @@ def _open_record(name: str) -> int | None:
         return None  # a full state disk must not prevent a start
 
 
-def _reset_signals() -> None:
+def reset_signals() -> None:
     """Restore default signal handling and detach from the supervisor's wakeup pipe."""
     signal.set_wakeup_fd(-1)
     for number in range(1, signal.NSIG):
@@ -133,7 +133,7 @@ def _set_up_process(launch: dict[str, Any], output: int) -> None:
         os.sched_setaffinity(0, launch["cpus"])
     _take_priority(int(launch["nice"]))
     _take_limits(launch.get("limits", {}))
-    _leave_processes_to_the_agent(launch)
+    leave_processes_to_the_agent(launch)
     if launch.get("interactive"):
         import termios  # imported late: only an interactive job needs it
 
@@ -155,7 +155,7 @@ def _take_limits(soft_limits: dict[str, int]) -> None:
         resource.setrlimit(kind, (soft, resource.getrlimit(kind)[1]))
 
 
-def _leave_processes_to_the_agent(launch: dict[str, Any]) -> None:
+def leave_processes_to_the_agent(launch: dict[str, Any]) -> None:
     """RLIMIT_NPROC counts all tasks of a user, and so the agent's if the job has the same user."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NPROC)
     if launch["uid"] == os.geteuid() != 0 and soft != resource.RLIM_INFINITY:
@@ -172,7 +172,8 @@ def _take_priority(nice: int) -> None:
         return
 
 
-def _take_user(launch: dict[str, Any]) -> None:
+def take_user(launch: dict[str, Any]) -> None:
+    """Switch this process to the job's user, and forbid it to gain privileges."""
     if os.geteuid() == 0:
         os.setgroups(launch["groups"])
         os.setgid(launch["gid"])

@@ -55,7 +55,7 @@ class PowerTotals(TypedDict):
     is_shadow: NotRequired[bool]
 
 
-class _MemberGpus(TypedDict):
+class MemberGpus(TypedDict):
     """The totals of a node's GPUs."""
 
     total: int | None
@@ -91,7 +91,7 @@ class MemberStatus(MemberIdentity):
     epoch: int | None
     sequence: int | None
     power: dict[str, Quantity]
-    gpus: _MemberGpus
+    gpus: MemberGpus
     cpu_utilization_ratio: Quantity
     memory_used_ratio: Quantity
     jobs: dict[str, int | None]

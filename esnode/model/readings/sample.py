@@ -30,7 +30,7 @@ SourceState = Literal["pending", "ok", "failed", "stalled", "unavailable"]
 past its deadline. ``unavailable``: not present on this host.
 """
 
-_UNREAD_STATES: tuple[SourceState, ...] = ("pending", "failed", "stalled")
+UNREAD_STATES: tuple[SourceState, ...] = ("pending", "failed", "stalled")
 """In these states, a source without values proves nothing about the host."""
 
 

@@ -202,7 +202,7 @@ def worst_of(temperatures: Iterable[SensorTemperature]) -> SensorTemperature | N
     return max(temperatures, key=lambda temperature: temperature.level, default=None)
 
 
-def _thermal_level(reading: GpuReading) -> str | None:
+def thermal_level(reading: GpuReading) -> str | None:
     """Return the word for the severity of a GPU's own sensors; None if it has none."""
     worst = worst_of(thermal_sample(reading, at_seconds=0.0).temperatures)
     return None if worst is None else worst.level.word

@@ -54,7 +54,8 @@ class Breaker:
         return int(self.rating_watts * (self.continuous_factor or _CONTINUOUS_RATIO))
 
     @property
-    def _continuous_amps(self) -> Decimal:
+    def continuous_amps(self) -> Decimal:
+        """The current that the breaker may carry continuously."""
         return self.amps * (self.continuous_factor or _CONTINUOUS_RATIO)
 
     @property
@@ -69,22 +70,22 @@ class Breaker:
         return self._volt_amps * (1 - (self.low_voltage_ratio or 0))
 
     @property
-    def _line_volts(self) -> Decimal:
+    def line_volts(self) -> Decimal:
         """The voltage between two lines of a three-phase circuit."""
         return self.volts * _SQRT_3 if self.is_line_to_neutral else self.volts
 
     @property
-    def _neutral_volts(self) -> Decimal:
+    def neutral_volts(self) -> Decimal:
         """The voltage between a line and neutral."""
         return self.volts if self.is_line_to_neutral else self.volts / _SQRT_3
 
     @property
-    def _voltage_warning(self) -> str | None:
+    def voltage_warning(self) -> str | None:
         """A warning about a voltage that is valid, but probably a mistake."""
         if self.phases == 3 and self.is_line_to_neutral and 200 <= self.volts <= 208:
             return (
                 f"{self.volts:f} V line to neutral is rare, and gives 1.73 times the rating of the "
-                f"usual {self.volts:f} V circuit. Unless the lines are {self._line_volts:.0f} V "
+                f"usual {self.volts:f} V circuit. Unless the lines are {self.line_volts:.0f} V "
                 f"apart, write {self.volts:f} without LN"
             )
         return None

@@ -23,7 +23,7 @@ from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.rows import PowerDemand
 from cluster.power.units import SHARES_TOTAL, WATTS_MAX, PowerDomainId
 from esnode.base.inputs.ranges import choices_text
-from esnode.power.budgets.errors import PowerCommandError, _FloorsDoNotFit
+from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError
 from esnode.power.budgets.floors import needed_floors, needed_layout
 from esnode.power.budgets.inventory import InventoryDomain, InventoryNode
 from esnode.power.budgets.node_lookup import rack_of
@@ -172,7 +172,7 @@ def _budget_too_low(
     needed = needed_layout(config, machines)
     more_watts = needed.charged_watts - layout.charged_watts
     more = f", and its nodes need {watts_text(more_watts)} more" if more_watts else ""
-    return _FloorsDoNotFit(
+    return FloorsDoNotFit(
         f"a budget of {watts_text(watts)} is too low: floors and static loads of "
         f"{config.domain_id} total {watts_text(layout.charged_watts)}{more}; with {margin} margin "
         f"the minimum is {watts_text(needed.lowest_budget_watts)}{advice}",

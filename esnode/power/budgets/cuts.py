@@ -114,7 +114,7 @@ def cut_advice(config: DomainConfig, watts: int, peak_watts: int | None) -> str:
     )
 
 
-def _fallback_ceiling(config: DomainConfig, log: OperatorLog) -> int:
+def fallback_ceiling(config: DomainConfig, log: OperatorLog) -> int:
     """Return the watts to which a domain's fallback was lowered by hand; else `WATTS_MAX`."""
     history = []
     for watts, origin in fallback_history(log.records, config.domain_id):

@@ -21,7 +21,7 @@ def raise_if_any(lines: Sequence[str], *, is_usage: bool = False) -> None:
         raise PowerCommandError(*lines, is_usage=is_usage)
 
 
-class _FloorsDoNotFit(PowerCommandError):
+class FloorsDoNotFit(PowerCommandError):
     """A budget is too low for its floors. The caller can add what the nodes say about them."""
 
     def __init__(self, *lines: str, node_ids: Iterable[NodeId | None]) -> None:

@@ -306,7 +306,7 @@ def _explain_hardware(document: NodePowerStatus, name: str) -> list[str]:
     if detail and detail != cap.get("reason") and not is_fault:
         sentences.append(f"{name} is {document['state']}: {detail}.".replace("..", "."))
     sentences += _explain_cap(document, cap)
-    sentences += _explain_devices(document)
+    sentences += explain_devices(document)
     sentences += _explain_draw(cap)
     sentences += _explain_lowest_cap(document, cap, name)
     if not gate["is_open"]:
@@ -413,7 +413,7 @@ def _own_slot(document: NodePowerStatus) -> tuple[str, str, int] | None:
     return None
 
 
-def _explain_devices(document: NodePowerStatus) -> list[str]:
+def explain_devices(document: NodePowerStatus) -> list[str]:
     """Name each reserve, and what holds a device below its maximum unless that is the budget."""
     # The indices of the devices, by their kind and by a fact that they share.
     groups: dict[tuple[str, str], list[str]] = {}

@@ -52,7 +52,7 @@ def needed_layout(config: DomainConfig, machines: Sequence[InventoryNode]) -> La
     return config.layout.applying(raised)
 
 
-def _is_floor_off(needed_watts: int, slot_watts: int) -> bool:
+def is_floor_off(needed_watts: int, slot_watts: int) -> bool:
     """Whether a slot's floor is too low for its node, or wastes watts."""
     return not needed_watts <= slot_watts <= _SPARE_RATIO * needed_watts + ROUND_WATTS
 
@@ -103,7 +103,7 @@ def explain_floor(
             f" Its slot keeps a floor of {watts_text(slot_watts)}; do not lower that, because the "
             "node's meter shows more load than this reserve allows."
         )
-    elif _is_floor_off(floor_watts, slot_watts):
+    elif is_floor_off(floor_watts, slot_watts):
         suggested_watts = suggested_floor_watts(floor_watts, parts["reserve_source"])
         verb = "raise" if slot_watts < floor_watts else "lower"
         text += (

@@ -6,7 +6,7 @@ the draw has had time to fall. In the status document, `currencies` lists the no
 and the slot state ``missing`` means that the node is not known to enforce a cap.
 
 The CLI takes the facts from a power status document, and `esnode.power.node.readiness` from the
-agent's state. Both apply `_decide_gate`.
+agent's state. Both apply `decide_gate`.
 """
 
 from collections.abc import Callable
@@ -19,7 +19,7 @@ UNSURE_STATES = ("starting", "unavailable")
 """States in which the hardware limits are unknown, so the gate counts as closed."""
 
 
-class _GateFacts(NamedTuple):
+class GateFacts(NamedTuple):
     """The input of the decision. The callables are needed only in some states."""
 
     node: str
@@ -32,7 +32,7 @@ class _GateFacts(NamedTuple):
     """Returns the state of this node's slot in each power domain that gives it one."""
 
 
-def _decide_gate(facts: _GateFacts) -> tuple[bool, str]:
+def decide_gate(facts: GateFacts) -> tuple[bool, str]:
     """Return whether work may start, and the reason."""
     detail = facts.detail or f"this node is {facts.state}"
     if not facts.is_gate_open:
@@ -64,7 +64,7 @@ def evaluate_gate(document: NodePowerStatus) -> tuple[bool, str]:
             if slot.get("node") == document["node"]
         ]
 
-    facts = _GateFacts(
+    facts = GateFacts(
         node=document.get("node", ""),
         state=str(document["state"]),
         detail=str(document.get("detail") or ""),
@@ -73,4 +73,4 @@ def evaluate_gate(document: NodePowerStatus) -> tuple[bool, str]:
         is_cap_settled=lambda: document["cap"]["is_settled"] is True,
         own_slot_states=own_slot_states,
     )
-    return _decide_gate(facts)
+    return decide_gate(facts)

@@ -31,7 +31,7 @@ from cluster.power.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import choices_text
 from esnode.power.budgets.budgets import oversized_notes
-from esnode.power.budgets.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
+from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError, raise_if_any
 from esnode.power.budgets.genesis_file import RackSpec, SlotSpec
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.node_lookup import check_rack, find_machine, rack_of
@@ -103,7 +103,7 @@ def plan_genesis(
     errors += _share_problems(spec.slots)
     if floor_problems := _floor_problems(spec):
         node_ids = (node_by_slot[slot.name].node_id for slot in holders)
-        raise _FloorsDoNotFit(*errors, *floor_problems, node_ids=node_ids)
+        raise FloorsDoNotFit(*errors, *floor_problems, node_ids=node_ids)
     raise_if_any(errors)
     genesis = GenesisCommand(
         domain_id=domain_id,

@@ -70,7 +70,7 @@ def plan_join(
     Raises:
         PowerCommandError: the record would be ignored, or the slot is occupied.
     """
-    epoch = _epoch_of(config, domain)
+    epoch = epoch_of(config, domain)
     raise_if_any(
         _newcomer_problems(config, newcomer, epoch, machines, leaving=(), creates_slot=creates_slot)
     )
@@ -107,7 +107,7 @@ def plan_retire(
 
     `is_insisting` proceeds although a required signer is not reporting.
     """
-    epoch = _epoch_of(config, domain)
+    epoch = epoch_of(config, domain)
     _check_retirable(config, machine, epoch)
     if len(evidence) > TEXT_CHARACTERS_MAX or not evidence.isprintable():
         raise PowerCommandError(
@@ -152,7 +152,7 @@ def plan_release(
     Raises:
         PowerCommandError: a remaining node is not reporting.
     """
-    epoch = _epoch_of(config, domain)
+    epoch = epoch_of(config, domain)
     command = RetireCommand(
         domain_id=config.domain_id,
         epoch=epoch,
@@ -187,7 +187,7 @@ def _check_layout(config: DomainConfig, newcomer: SlotAssignment, domain: Invent
         check_no_pending_change(config)
 
 
-def _epoch_of(config: DomainConfig, domain: InventoryDomain) -> Epoch:
+def epoch_of(config: DomainConfig, domain: InventoryDomain) -> Epoch:
     """Return the current epoch. Raises `PowerCommandError` if it is unknown or disputed."""
     if domain.epoch is None:
         raise PowerCommandError(

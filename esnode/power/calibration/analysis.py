@@ -19,7 +19,7 @@ from cluster.base.structs import dataclass
 from esnode.model.documents.power import NodeMeterStatus
 from esnode.model.readings.limits import LimitRange
 from esnode.power.calibration.full_load import HOLD_SECONDS_MIN, FullLoad
-from esnode.power.measure.compliance import _allows, _floor_share_watts, _is_near_minimum
+from esnode.power.measure.compliance import allows, floor_share_watts, is_near_minimum
 from esnode.power.measure.settling import ERROR_RATIO
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.plan.split import NodePart, floor_watts
@@ -204,7 +204,7 @@ def analyze(
 def _excess_watts(gpu: GpuResult) -> int:
     """Return what a GPU adds to the floor by drawing more than its lowest limit."""
     lowest = gpu.lowest_limit_watts
-    return _floor_share_watts(lowest, gpu.low_draw_watts or 0) - lowest
+    return floor_share_watts(lowest, gpu.low_draw_watts or 0) - lowest
 
 
 def is_meter_late(steps: Sequence[Step]) -> bool:
@@ -242,8 +242,8 @@ def _analyze_gpu(steps: Sequence[Step], limits: LimitRange) -> GpuResult:
     high_watts = max(fmean(step.steady_watts(gpu)) for step in high_steps)
     reachable_watts = float(lowest_watts)
     responds = high_watts >= _RESPONSE_RATIO_MIN * low_watts
-    misses_limit = not _allows(lowest_watts, low_watts)
-    is_near = _is_near_minimum(lowest_watts, low_watts, limits.maximum_watts)
+    misses_limit = not allows(lowest_watts, low_watts)
+    is_near = is_near_minimum(lowest_watts, low_watts, limits.maximum_watts)
     if misses_limit and responds and is_near:
         # Some GPUs cannot quite reach their lowest limit. If the draw does respond to the limit,
         # the GPU is measured against the draw that it reaches.

@@ -21,9 +21,9 @@ from esnode.model.interpolation import interpolate
 from esnode.model.speed_curves import DEFAULT, Points
 from esnode.power.calibration.analysis import Result
 from esnode.power.calibration.readings import DISK, EXIT, Phase, Reading, Readings
-from esnode.power.measure.compliance import _STANDARD_ERRORS, _allows, _is_near_minimum
+from esnode.power.measure.compliance import STANDARD_ERRORS, allows, is_near_minimum
 from esnode.power.measure.demand.gang_balance import CLOCK_EXPONENT
-from esnode.power.measure.node_meter_check import _STUCK_RATIO
+from esnode.power.measure.node_meter_check import STUCK_RATIO
 from esnode.power.measure.settling import ERROR_RATIO
 
 POLL_SECONDS_MAX = 0.1
@@ -175,8 +175,8 @@ def _check_settling(readings: Readings, result: Result | None) -> Finding:
             allowed = limit * (1 + ERROR_RATIO)
             if phase.level_ratio == 0 and phase.mode == "memory":
                 # The steps have shown what this GPU draws at its lowest limit, and accepted that.
-                is_as_before = _allows(result.gpus[gpu].low_draw_watts or 0, draw)
-                if not (is_as_before or _is_near_minimum(limit, draw, maximum_watts=0)):
+                is_as_before = allows(result.gpus[gpu].low_draw_watts or 0, draw)
+                if not (is_as_before or is_near_minimum(limit, draw, maximum_watts=0)):
                     return False, f"a GPU drew {draw:.0f} W at {limit} W under memory-bound load"
                 allowed = max(allowed, draw * (1 + ERROR_RATIO))
                 settled = next(sample for sample in samples if sample.draw_watts <= allowed)
@@ -241,7 +241,7 @@ def _is_excess_proven(samples: Sequence[Reading]) -> bool:
     span = settled[-1].at_seconds - settled[0].at_seconds
     for seconds in (1, 10):
         count = max(1.0, min(seconds, span) / SENSOR_SECONDS)
-        error = _STANDARD_ERRORS * deviation / sqrt(count)
+        error = STANDARD_ERRORS * deviation / sqrt(count)
         if _highest_ratio([samples], seconds) - error > 1 + ERROR_RATIO:
             return True
     return False
@@ -342,7 +342,7 @@ def _check_clocks(readings: Readings, result: Result | None) -> Finding:
         points = [
             (watts, clock)
             for watts, clock in _clocks_by_limit(curve[1:], gpu, demand)
-            if _allows(watts, least_watts)
+            if allows(watts, least_watts)
         ]
         if not (points and fastest):
             return None, "a GPU reported no clock at a limit well below its draw"
@@ -435,7 +435,7 @@ def _check_meter(readings: Readings, result: Result | None) -> Finding:
     meter_swing = max(meter_watts) - min(meter_watts)
     gpu_swing = max(gpu_watts) - min(gpu_watts)
     text = f"the meter moved by {meter_swing:,.0f} W, and the GPUs' draw by {gpu_swing:,.0f} W"
-    if meter_swing < _STUCK_RATIO * gpu_swing:
+    if meter_swing < STUCK_RATIO * gpu_swing:
         if meter[-1].at_seconds - meter[0].at_seconds < METER_DELAY_SECONDS_MAX:
             return None, f"{text}, in under a minute; use a longer --hold"
         return False, text

@@ -118,7 +118,7 @@ def _volts(wiring: Wiring, circuit: Circuit) -> float:
     feed = wiring.breaker
     if feed is None or feed.phases == 1:
         return float(feed.volts) if feed else 0.0
-    return float(feed._line_volts if phase_names(wiring) == PAIRS else feed._neutral_volts)
+    return float(feed.line_volts if phase_names(wiring) == PAIRS else feed.neutral_volts)
 
 
 def _highest_portion(wiring: Wiring, circuit: Circuit, draw: LoadDraw) -> float:

@@ -17,8 +17,8 @@ from esnode.power.measure.external_meters.current_reports import (
 from esnode.power.measure.external_meters.rack_total import (
     RackMeter,
     RackNode,
-    _choose_reading,
-    _group_reports,
+    choose_reading,
+    group_reports,
 )
 from esnode.power.wiring.electrical import bank_breaker, derived_circuits, pdu_names, phase_names
 from esnode.power.wiring.model import LINES, Circuit, CircuitKind, Wiring, circuit_label
@@ -102,8 +102,8 @@ def metered_pdus(wiring: Wiring, nodes: Iterable[RackNode]) -> tuple[MeteredPdu,
     if wiring.breaker is None and not wiring.circuits:
         return ()
     readings = []
-    for reports in _group_reports(nodes):
-        meter = _choose_reading(reports, "")
+    for reports in group_reports(nodes):
+        meter = choose_reading(reports, "")
         if meter.state is not MeterState.DISABLED:
             readings.append((meter, _current_reports(reports.values())))
     readings.sort(key=lambda reading: reading[0].id)
@@ -264,7 +264,7 @@ def _bank_rating(wiring: Wiring, number: int, matched: Sequence[Circuit]) -> Cur
 
 def _lowest_rating(breakers: Iterable[Breaker | None]) -> CurrentRating | None:
     ratings = [
-        CurrentRating(float(breaker._continuous_amps), float(breaker.amps))
+        CurrentRating(float(breaker.continuous_amps), float(breaker.amps))
         for breaker in breakers
         if breaker is not None
     ]

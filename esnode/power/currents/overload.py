@@ -48,7 +48,7 @@ class _CurrentWindow:
     def compare(self, amperes: float, rating: CurrentRating, now: float) -> tuple[float, float]:
         """Return a current, and the rating that applies to it."""
         self._recent.append(amperes)
-        judged, rated = self._window._compare(amperes, *rating, now)
+        judged, rated = self._window.compare_with(amperes, *rating, now)
         # A lasting excess can pass either threshold by only a little. Cuts of that size would look
         # ineffective, and so spread to the whole rack.
         lasting = min(amperes, fmean(self._recent))

@@ -31,14 +31,14 @@ from esnode.model.codes import EventCode, EventMessage
 from esnode.model.domain_draw import complete_watts
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
 from esnode.power.node.controller import PowerController
-from esnode.power.node.view import _rack_draw_of, observable_configs, power_status_of
+from esnode.power.node.view import observable_configs, power_status_of, rack_draw_of
 from esnode.power.report.domain.members import scoped_to
 from esnode.power.report.status_limits import (
     check_caps_within_limit,
     check_draw_within_limit,
     describe_limit,
 )
-from esnode.power.report.status_rack import _draw_of, describe_domain
+from esnode.power.report.status_rack import describe_domain, draw_of
 
 if TYPE_CHECKING:
     from esnode.model.documents.limits import LimitInForce
@@ -102,7 +102,7 @@ class LimitRecorder:
                 if not is_rack_domain(domain_id) and domain_id not in self._nested:
                     self._nested[domain_id] = LimitRecorder(self._power, self._emit, domain_id)
             for recorder in (self, *self._nested.values()):
-                await recorder._sample(self._unix_seconds())
+                await recorder._sample(self.unix_seconds())
             after = self._all_open()
             # Persist at once when a record opens, closes or first meets its limit, and otherwise
             # periodically. `before` contributes the records that have just closed.
@@ -121,9 +121,9 @@ class LimitRecorder:
                 else:
                     unwritten = {}
 
-    def _unix_seconds(self) -> float:
+    def unix_seconds(self) -> float:
         """Return the time by which this node judges limits."""
-        return self._power.deps.rack_state._limit_clock.unix_seconds()
+        return self._power.deps.rack_state.limit_clock.unix_seconds()
 
     def _all_open(self) -> dict[str, Occurrence]:
         recorders = (self, *self._nested.values())
@@ -222,9 +222,9 @@ class LimitRecorder:
         """Return the domain's draw and its source."""
         if self._domain_id is not None:
             status = scoped_to(power_status_of(self._power), config)
-            draw = _draw_of(status, config)
+            draw = draw_of(status, config)
         else:
-            draw = _rack_draw_of(self._power, config)
+            draw = rack_draw_of(self._power, config)
         watts = complete_watts(draw)
         return watts, "" if watts is None else draw["source"] or ""
 
@@ -236,7 +236,7 @@ class LimitRecorder:
             self._read, name, abandon_on_cancel=True, limiter=thread_pool(__name__)
         )
         if name in stored:
-            described = describe_limit(rack_limit.limit, self._unix_seconds())
+            described = describe_limit(rack_limit.limit, self.unix_seconds())
             self._phases[rack_limit.limit.id] = described["state"]
             return stored[name]
         draws = [point.draw_watts or 0 for point in self._baseline]
@@ -250,7 +250,7 @@ class LimitRecorder:
             is_mean=rack_limit.limit.terms.is_mean,
             baseline_watts=sum(draws) // len(draws) if draws else None,
         )
-        since = self._unix_seconds() - _CONTEXT_SAMPLES * _BASELINE_STEP_SECONDS
+        since = self.unix_seconds() - _CONTEXT_SAMPLES * _BASELINE_STEP_SECONDS
         record.prepend([point for point in self._baseline if point.unix_seconds >= since])
         return record
 

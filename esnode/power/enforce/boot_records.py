@@ -57,7 +57,7 @@ def record_budget_limits(folder: Path, are_set: bool) -> None:
     _set_flag_file(folder / _CAPPED_FILE, are_set)
 
 
-def _has_earlier_budget(folder: Path) -> bool:
+def has_earlier_budget(folder: Path) -> bool:
     """Whether this node has enforced a budget without the smaller reserve for workstations.
 
     Agents older than 0.6.0 reserved more power for a workstation's non-GPU load. A newer agent that
@@ -69,7 +69,7 @@ def _has_earlier_budget(folder: Path) -> bool:
     return has_budget_limits(folder) or bool(glob.glob("ledger-*.log", root_dir=folder))
 
 
-def _record_current_reserves(folder: Path) -> None:
+def record_current_reserves(folder: Path) -> None:
     """Record, before a node's first budget, that the node may use the smaller reserve."""
     _set_flag_file(folder / _RESERVES_FILE, True)
 

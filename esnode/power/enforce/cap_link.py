@@ -133,7 +133,7 @@ class CapLink:
         self._rebalanced_seconds = self.clock()
         is_resumed = self.estimator and self.clock() < self.estimator.tracker.resumes_until_seconds
         if is_resumed and in_force_watts is not None:
-            self.power._resume_cap(in_force_watts)
+            self.power.resume_cap(in_force_watts)
         self.execute(self.power.handle_poll(in_force_watts, self.clock()))
         self.report_demand()
 
@@ -278,7 +278,7 @@ class CapLink:
         if devices.cap_watts is None:
             # Adopt the limits in force as the cap. Without a cap, a claim could raise them.
             devices.set_cap(devices.in_force_watts)
-        elif devices.cap_watts < self.floor_watts and self.power._has_static_slot:
+        elif devices.cap_watts < self.floor_watts and self.power.has_static_slot:
             # The core counts watts above the floor, so it requests no write for this raise.
             devices.set_cap(self.floor_watts)
         elif is_due and not should_wait:
@@ -318,7 +318,7 @@ class CapLink:
             and not self._is_static  # a slow poll would expire during the longer pause
             and view.bound_watts == view.in_force_watts
             and not devices.is_raise_waiting
-            and not devices._is_any_contested  # the next raise lasts until a poll finds it
+            and not devices.is_any_contested  # the next raise lasts until a poll finds it
         )
 
     async def _write(self, request: SetCap) -> None:

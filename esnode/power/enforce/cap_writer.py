@@ -33,7 +33,7 @@ from esnode.power.enforce.setter import (
     SetLimits,
     SetterUnavailable,
 )
-from esnode.power.enforce.setter.messages import ClockLimitResult, SetClockLimit, _SetPersistence
+from esnode.power.enforce.setter.messages import ClockLimitResult, SetClockLimit, SetPersistence
 from esnode.power.enforce.setter.remote import Setter
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.external_writers import (
@@ -283,7 +283,7 @@ class CapWriter:
     async def set_persistence_mode(self, device: str, *, is_on: bool) -> str:
         """Switch a GPU's persistence mode, and return the error, if any. The cap stays known."""
         try:
-            reply = await self._call_setter(_SetPersistence(device=device, is_on=is_on))
+            reply = await self._call_setter(SetPersistence(device=device, is_on=is_on))
         except SetterUnavailable as error:
             return str(error)
         return reply.reason if isinstance(reply, Refused) else ""

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from statistics import fmean
 
-from cluster.power.minute_account import _MINUTE_SECONDS, _REPAYMENT_RATIO, _ROOM_RATIO
+from cluster.power.minute_account import MINUTE_SECONDS, REPAYMENT_RATIO, ROOM_RATIO
 
 _INTERVAL_SECONDS_MAX = 12.0
 """About the longest burst that a minute has room for."""
@@ -45,7 +45,7 @@ class _Account:
     def __init__(self, repayable_ratio: float) -> None:
         self._repayable_ratio = repayable_ratio
         self._is_free = False
-        self._left_seconds = _MINUTE_SECONDS
+        self._left_seconds = MINUTE_SECONDS
         """What remains of the burst's minute."""
         self._owed = 0.0
         """What that minute has used above the budget."""
@@ -63,15 +63,15 @@ class _Account:
 
         self._owed += excess_ratio * seconds
         self._left_seconds = later_seconds
-        passed_seconds = _MINUTE_SECONDS - later_seconds
+        passed_seconds = MINUTE_SECONDS - later_seconds
         if not later_seconds or self._owed <= -self._repayable_ratio * passed_seconds:
             # From here on, a minute that begins now is the hardest to keep.
             self._owed = 0.0
-            self._left_seconds = _MINUTE_SECONDS
+            self._left_seconds = MINUTE_SECONDS
 
         self._last_minute.append(excess_ratio)
-        while len(self._last_minute) > round(_MINUTE_SECONDS / seconds):
+        while len(self._last_minute) > round(MINUTE_SECONDS / seconds):
             self._last_minute.popleft()
-        if not self._is_free and asked_ratio < -_REPAYMENT_RATIO:
-            self._is_free = fmean(self._last_minute) < -_ROOM_RATIO
+        if not self._is_free and asked_ratio < -REPAYMENT_RATIO:
+            self._is_free = fmean(self._last_minute) < -ROOM_RATIO
         return allowed_ratio

@@ -97,11 +97,11 @@ class Comparison:
         present = self._node_count
         if is_too_slow(present):
             fewer = range(present - 1, 0, -1)
-            return len(fewer) - _count_until(lambda nodes: not is_too_slow(nodes), fewer)
-        return present + _count_until(is_too_slow, range(present + 1, SLOTS_MAX + 1))
+            return len(fewer) - count_until(lambda nodes: not is_too_slow(nodes), fewer)
+        return present + count_until(is_too_slow, range(present + 1, SLOTS_MAX + 1))
 
 
-def _count_until(is_reached: Callable[[int], bool], values: range) -> int:
+def count_until(is_reached: Callable[[int], bool], values: range) -> int:
     """Count the values before `is_reached` becomes true. The search is quickest if they are few."""
     end = 1
     while end <= len(values) and not is_reached(values[end - 1]):

@@ -27,8 +27,8 @@ _RAMP_RATIO = 0.5
 """A reading below this part of the next one is a pause."""
 _SLOPE_DEFAULT = 1.25
 """Inlet watts per GPU watt of an air-cooled node. Too high for a node whose fans add little."""
-_SLOPE_MIN = 1.0
-_SLOPE_MAX = 1.6
+SLOPE_MIN = 1.0
+SLOPE_MAX = 1.6
 """Inlet watts per GPU watt. The default fits the BMC readings of two air-cooled 8 x H100 nodes."""
 _BASE_WATTS_PER_GPU = 1450 / 8
 """The intercept of the same fit."""
@@ -107,7 +107,7 @@ def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> "Meter
 
     slope = _SLOPE_DEFAULT
     if pstdev(gpu_watts) > _SPREAD_RATIO_MIN * fmean(gpu_watts):
-        slope = min(_SLOPE_MAX, max(_SLOPE_MIN, linear_regression(gpu_watts, node_watts).slope))
+        slope = min(SLOPE_MAX, max(SLOPE_MIN, linear_regression(gpu_watts, node_watts).slope))
     return MeterLine(fmean(node_watts) - slope * fmean(gpu_watts), slope)
 
 
@@ -116,7 +116,7 @@ def is_too_short_to_fit(readings: Mapping[int, object]) -> bool:
     return not readings or max(readings) - min(readings) < _SHORT_RECORD_MS
 
 
-def _fit_settled_meter(
+def fit_settled_meter(
     readings: Mapping[int, tuple[float, float]], highest_gpu_watts: float
 ) -> "MeterLine":
     """Fit the GPUs' and the node's draw, by time in milliseconds, without the fans' ramps.

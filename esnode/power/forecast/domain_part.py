@@ -20,13 +20,13 @@ from cluster.power.ledger.fallback import Fallback
 from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.portions import Portion
 from cluster.power.units import WATTS_MAX
-from esnode.power.forecast.model import NodeDemand, _gpu_watts_ratio, _limit_at_floor, _water_level
+from esnode.power.forecast.model import NodeDemand, gpu_watts_ratio, limit_at_floor, water_level
 from esnode.power.forecast.premises import lifted
 from esnode.power.forecast.rack import (
     Demands,
-    _known_nodes,
     at_full_load,
     node_slots,
+    nodes_with_demand,
     thinned,
 )
 
@@ -132,7 +132,7 @@ def _part_watts(
     for step in range(max(len(gpu.steps) for node in demands.values() for gpu in node.gpus)):
         own_needs = own.needs(step)
         other_needs = [need for pool in others for need in pool.needs(step)]
-        level = _water_level([*own_needs, *other_needs], domain_pool.watts)
+        level = water_level([*own_needs, *other_needs], domain_pool.watts)
         others_watts.append(sum(min(need, level) for need in other_needs))
         weights.append(1 + sum(own_needs))  # the part matters while the rack has work
     spare_watts = max(
@@ -148,7 +148,7 @@ class _Pool:
     """The inlet watts that the GPUs under one budget share."""
 
     def __init__(self, setting: Setting, demands: Demands, *, is_mean: bool) -> None:
-        self._nodes = list(_known_nodes(setting.layout, demands).values())
+        self._nodes = list(nodes_with_demand(setting.layout, demands).values())
         self._is_mean = is_mean
         self.unused_floor_watts = sum(
             node.floor_watts - node.feedback_line.base_watts for node in self._nodes if is_mean
@@ -160,7 +160,7 @@ class _Pool:
     def needs(self, step: int) -> list[float]:
         """Return what each GPU asks for, within this budget."""
         needs = [need for node in self._nodes for need in self._node_needs(node, step)]
-        level = _water_level(needs, self.watts)
+        level = water_level(needs, self.watts)
         return [min(need, level) for need in needs]
 
     def _node_needs(self, node: NodeDemand, step: int) -> list[float]:
@@ -168,9 +168,9 @@ class _Pool:
         demands = [gpu.steps[step % len(gpu.steps)] for gpu in node.gpus]
         if self._is_mean:
             return [node.feedback_line.slope * demand.watts for demand in demands]
-        ratio = _gpu_watts_ratio([node]) or 1.0
+        ratio = gpu_watts_ratio([node]) or 1.0
         return [
-            max(0.0, max(demand.expected_watts, gpu.reserve_watts) - _limit_at_floor(node, gpu))
+            max(0.0, max(demand.expected_watts, gpu.reserve_watts) - limit_at_floor(node, gpu))
             / ratio
             for gpu, demand in zip(node.gpus, demands, strict=True)
         ]

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from cluster.power.units import WATTS_MAX
 from esnode.power.forecast.domain_part import Setting, in_node_watts
-from esnode.power.forecast.model import Prediction, _work_watts
+from esnode.power.forecast.model import Prediction, work_watts
 from esnode.power.forecast.prediction_cache import PredictionCache
 from esnode.power.forecast.premises import lifted, with_load, with_meters, without_bursts
 from esnode.power.forecast.rack import (
@@ -154,7 +154,7 @@ class Forecast:
         slots = node_slots(self.setting.layout)
         nodes = [self.demands.get(slot.node_id) for slot in slots if slot.node_id]
         gpus = (gpu for node in nodes if node for gpu in node.gpus)
-        return all(nodes) and not any(_work_watts(gpu, step) for gpu in gpus for step in gpu.steps)
+        return all(nodes) and not any(work_watts(gpu, step) for gpu in gpus for step in gpu.steps)
 
     @property
     def _has_site_limits(self) -> bool:

@@ -11,7 +11,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from esnode.power.forecast.demand import BUSY_RATIO
 from esnode.power.forecast.domain_part import Setting
-from esnode.power.forecast.model import DemandStep, _gpu_speed, _work_watts
+from esnode.power.forecast.model import DemandStep, gpu_speed, work_watts
 from esnode.power.forecast.nested import JointPrediction
 from esnode.power.forecast.premises import lifted
 from esnode.power.forecast.rack import Demands
@@ -90,7 +90,7 @@ class RackLoad(NamedTuple):
         starting = [
             position
             for position, gpu in enumerate(gpus)
-            if position in allocated and not _work_watts(gpu, gpu.steps[-1])
+            if position in allocated and not work_watts(gpu, gpu.steps[-1])
         ]
         demands = _with_step(self.demands, node_id, starting, busy(BUSY_RATIO))
         before = _speeds(demands, self._limits(demands))
@@ -137,10 +137,10 @@ def _with_step(
 def _speeds(demands: Demands, limits: Mapping[_Gpu, float]) -> dict[_Gpu, float]:
     """Return the speed of each GPU that has work."""
     return {
-        (node_id, position): _gpu_speed(
+        (node_id, position): gpu_speed(
             gpu, gpu.steps[-1], limits[node_id, position], node.speed_curve
         )
         for node_id, node in demands.items()
         for position, gpu in enumerate(node.gpus)
-        if _work_watts(gpu, gpu.steps[-1])
+        if work_watts(gpu, gpu.steps[-1])
     }

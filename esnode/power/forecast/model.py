@@ -22,8 +22,8 @@ from statistics import fmean, median
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
-from cluster.power.minute_account import Member, _repayable_watts
-from cluster.power.regulator import _BUSY_ROOM_RATIO_MIN, SLACK_RATIO_MAX
+from cluster.power.minute_account import Member, pool_repayable_watts
+from cluster.power.regulator import BUSY_ROOM_RATIO_MIN, SLACK_RATIO_MAX
 from cluster.power.units import WATTS_MAX
 from esnode.model.interpolation import interpolate
 from esnode.model.speed_curves import DEFAULT, LOAD_CURVES, MEASURED, Points
@@ -81,7 +81,7 @@ class MeterLine(NamedTuple):
     slope: float
 
 
-class _BudgetPart(NamedTuple):
+class BudgetPart(NamedTuple):
     """A node's equal part of one budget, at the inlet."""
 
     domain: str
@@ -108,7 +108,7 @@ class NodeDemand:
     """The node's `power_speed_curve`. It counts if all nodes have the same."""
     unthrottled_watts: float = inf
     """A cap that covers the limits of the node's superchips, and so lowers no GPU's limit."""
-    budget_parts: tuple[_BudgetPart, ...] = ()
+    budget_parts: tuple[BudgetPart, ...] = ()
     """The budgets that cover the node besides the predicted one, such as the racks of a row."""
     may_burst: bool = True
     """Whether the node may join its peers in a burst above their budget, under a peak."""
@@ -170,7 +170,7 @@ class _StepLimits(NamedTuple):
         return _StepLimits([self.settled[column] for column in columns], early, self.early_ratio)
 
 
-def _work_watts(gpu: GpuDemand, step: DemandStep) -> float:
+def work_watts(gpu: GpuDemand, step: DemandStep) -> float:
     """Return the part of a GPU's demand that does work."""
     watts = step.watts - IDLE_RATIO * gpu.highest_watts
     return watts if watts > 0.0 else 0.0
@@ -193,10 +193,10 @@ def predict(
     if _is_stuck(nodes) and any(node.gpu_range_watts for node in nodes):
         return Prediction(speed_ratio=None, gpu_watts=None)
     if is_static:
-        limits = _fixed_limits(nodes, shared_watts, metered_watts, knows_demand=knows_demand)
+        limits = fixed_limits(nodes, shared_watts, metered_watts, knows_demand=knows_demand)
         count = max((len(gpu.steps) for node in nodes for gpu in node.gpus), default=0)
-        return _score(nodes, repeat(_StepLimits(limits), count))
-    return _score(nodes, _limits_by_step(nodes, shared_watts, metered_watts))
+        return score(nodes, repeat(_StepLimits(limits), count))
+    return score(nodes, limits_at_each_step(nodes, shared_watts, metered_watts))
 
 
 def _is_stuck(nodes: Sequence[NodeDemand]) -> bool:
@@ -227,8 +227,8 @@ class _Budget:
 
         # `_bases` are the GPUs' limits at their nodes' floors, and `_pool` the watts to add to
         # them.
-        self._bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
-        self._pool: float = 0.0 if _is_stuck(nodes) else shared_watts * _gpu_watts_ratio(nodes)
+        self._bases = [limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
+        self._pool: float = 0.0 if _is_stuck(nodes) else shared_watts * gpu_watts_ratio(nodes)
         needed_watts = sum(node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus)
         if shared_watts >= needed_watts:  # the modules' own limits bind first
             self._pool = sum(gpu.highest_watts for gpu in gpus)
@@ -238,7 +238,7 @@ class _Budget:
         """Under a peak, the equal limits at which a fully busy rack meters its budget."""
         if metered_watts < inf:
             equal = _equal_limits(gpus, self._bases, self._pool)
-            ceiling = _water_level(equal, self._metered_pool)
+            ceiling = water_level(equal, self._metered_pool)
             self.tuned = [min(limit, ceiling) for limit in equal]
 
     def lower(
@@ -250,12 +250,12 @@ class _Budget:
         """
         steps = [all_steps[column] for column in self.columns]
         ceilings = [limits[column] for column in self.columns]
-        asked = _wanted_limits(self._gpus, steps, self.tuned or [None] * len(steps))
+        asked = wanted_limits(self._gpus, steps, self.tuned or [None] * len(steps))
         allocated = _fill(self._bases, asked, self._highest, self._pool, ceilings)
         level = inf
         if self._metered_pool < inf:
             draws = minima([step.watts for step in steps], allocated)
-            level = _water_level(draws, self._burst_pools.get(position, self._regulated_pool))
+            level = water_level(draws, self._burst_pools.get(position, self._regulated_pool))
         self._apply(limits, allocated, level)
         return asked
 
@@ -277,7 +277,7 @@ class _Budget:
         # However high the peak is, the caps exceed the budget by at most the highest slack.
         floors_watts = sum(node.floor_watts for node in nodes)
         slack_watts = (1 + SLACK_RATIO_MAX) * self._metered_watts - floors_watts
-        limits_watts = sum(self._bases) + min(self._pool, slack_watts * _gpu_watts_ratio(nodes))
+        limits_watts = sum(self._bases) + min(self._pool, slack_watts * gpu_watts_ratio(nodes))
         if limits_watts <= self._regulated_pool:
             return {}
         totals = (self._free_draw(steps, limits_watts) for steps in zip(*records, strict=True))
@@ -315,7 +315,7 @@ class _Budget:
         if knows_demand and self._metered_pool < inf:
             level = _level_for_every_minute(self._gpus, allocated, self._metered_pool)
         else:
-            level = _water_level(allocated, self._metered_pool)
+            level = water_level(allocated, self._metered_pool)
         self._apply(limits, allocated, level)
 
     def _apply(self, limits: list[float], allocated: Sequence[float], level: float) -> None:
@@ -330,7 +330,7 @@ def _budgets(
     nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float
 ) -> list[_Budget]:
     """Return all budgets, the smallest first: a row shares only what its racks can use."""
-    members: defaultdict[str, list[tuple[NodeDemand, range, _BudgetPart]]] = defaultdict(list)
+    members: defaultdict[str, list[tuple[NodeDemand, range, BudgetPart]]] = defaultdict(list)
     gpus_count = 0
     for node in nodes:
         columns = range(gpus_count, gpus_count + len(node.gpus))
@@ -353,7 +353,7 @@ def _budgets(
     return sorted(budgets, key=lambda budget: len(budget.columns))
 
 
-def _fixed_limits(
+def fixed_limits(
     nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float, *, knows_demand: bool
 ) -> list[float]:
     """Return equal limits that never move: the baseline of forecasts and of the benchmarks."""
@@ -387,13 +387,13 @@ def _level_for_every_minute(
         minutes = [end - start for start, end in zip(totals, totals[count:], strict=False)]
         first = minutes.index(max(minutes))
         busiest = [watts for row in rows[first : first + count] for watts in row]
-        fitting = _water_level(busiest, count * pool)
+        fitting = water_level(busiest, count * pool)
         if fitting >= level:
             return level
         level = fitting
 
 
-def _limits_by_step(
+def limits_at_each_step(
     nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float
 ) -> Iterator[_StepLimits]:
     """Yield the most that each GPU may draw, at each step of the demand."""
@@ -408,7 +408,7 @@ def _limits_by_step(
         for budget in budgets:
             asked = budget.lower(limits, steps, position)
         if len(budgets) > 1:  # each has its own tuned caps
-            asked = _wanted_limits(gpus, steps, tuned)
+            asked = wanted_limits(gpus, steps, tuned)
         return _Allocation(steps, asked, limits)
 
     records = [record_of(gpu.steps) for gpu in gpus]
@@ -497,7 +497,7 @@ def _dependable_watts(limits_watts: float, used_watts: float, reachable_watts: f
     return used_watts + spare_watts * spare_watts / room_watts
 
 
-def _score(nodes: Sequence[NodeDemand], limits_by_step: Iterable[_StepLimits]) -> Prediction:
+def score(nodes: Sequence[NodeDemand], limits_by_step: Iterable[_StepLimits]) -> Prediction:
     """Return the speed of the nodes' work under these limits.
 
     A GPU's *work* in a step is its demand above the idle draw, and weights the GPU in the results.
@@ -558,7 +558,7 @@ def _add_work(
         else:
             jobs[job] = work, served
         if step.load in LOAD_CURVES:
-            own_speeds[job] = min(_gpu_speed(gpus[index], step, draw), own_speeds.get(job, 1.0))
+            own_speeds[job] = min(gpu_speed(gpus[index], step, draw), own_speeds.get(job, 1.0))
     for job, speed in own_speeds.items():
         work, _ = jobs.pop(job)
         tally.add_at_speed(job, work, speed)
@@ -566,7 +566,7 @@ def _add_work(
     return weighted_draw
 
 
-def _gpu_speed(gpu: GpuDemand, step: DemandStep, limit: float, site_curve: Points = ()) -> float:
+def gpu_speed(gpu: GpuDemand, step: DemandStep, limit: float, site_curve: Points = ()) -> float:
     """Return the speed of one GPU's work under a limit."""
     if limit >= step.watts:
         return 1.0
@@ -585,16 +585,16 @@ def predict_caps(
     """Return each node's cap at the last step of the demand, as `predict` allocates."""
     nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
     gpus = [gpu for node in nodes for gpu in node.gpus]
-    bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
+    bases = [limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
 
     # `ratio` converts a node's watts into watts of GPU limits; the last line converts them back.
-    if not (ratio := _gpu_watts_ratio(nodes)):
+    if not (ratio := gpu_watts_ratio(nodes)):
         return [node.floor_watts for node in nodes]
     pool = shared_watts * ratio
     tuned = None
     if has_peak:
         equal = _equal_limits(gpus, bases, pool)
-        ceiling = _water_level(equal, _metered_pool(nodes, metered_watts))
+        ceiling = water_level(equal, _metered_pool(nodes, metered_watts))
         tuned = [min(limit, ceiling) for limit in equal]
     limits = _allocate(gpus, bases, [gpu.steps[-1] for gpu in gpus], pool, tuned)
     # Each node takes the raises of its own GPUs from this iterator.
@@ -611,7 +611,7 @@ def _with_reachable_floors(
     return raised, max(0.0, shared_watts - missing_watts)
 
 
-def _gpu_watts_ratio(nodes: Sequence[NodeDemand]) -> float:
+def gpu_watts_ratio(nodes: Sequence[NodeDemand]) -> float:
     """Return the GPU watts that one watt of cap buys; 0 if no cap can move."""
     node_range = sum(node.highest_watts - node.lowest_watts for node in nodes if node.gpus)
     return sum(node.gpu_range_watts for node in nodes) / node_range if node_range > 0 else 0.0
@@ -641,13 +641,13 @@ def _repayable_ratio(
         Member(allowance_ratio * cap_watts, node.floor_watts, cap_watts)
         for node, cap_watts in zip(nodes, caps, strict=True)
     ]
-    return _repayable_watts(members) / metered_watts
+    return pool_repayable_watts(members) / metered_watts
 
 
 def _regulated_watts(nodes: Sequence[NodeDemand], metered_watts: float) -> float:
     """Return the draw at which feedback settles: a metered node leaves a little room unused."""
     metered_ratio = fmean([node.meter is not None for node in nodes] or [False])
-    return metered_watts * (1 - _BUSY_ROOM_RATIO_MIN * metered_ratio)
+    return metered_watts * (1 - BUSY_ROOM_RATIO_MIN * metered_ratio)
 
 
 def _equal_limits(gpus: Sequence[GpuDemand], bases: Sequence[float], pool: float) -> list[float]:
@@ -672,12 +672,12 @@ def _allocate(
     `bases` are the limits to start from, `pool` the watts to distribute, and `steps` each GPU's
     present demand. Under a peak, `tuned` has the GPUs' tuned caps.
     """
-    wanted = _wanted_limits(gpus, steps, tuned or [None] * len(gpus))
+    wanted = wanted_limits(gpus, steps, tuned or [None] * len(gpus))
     highest = [gpu.highest_watts for gpu in gpus]
     return _fill(bases, wanted, highest, pool, ceilings or [gpu.ceiling_watts for gpu in gpus])
 
 
-def _wanted_limits(
+def wanted_limits(
     gpus: Sequence[GpuDemand], steps: Sequence[DemandStep], tuned: Sequence[float | None]
 ) -> list[float]:
     """Return the limits that the agents would ask for. A tuned cap is None without a peak."""
@@ -705,7 +705,7 @@ def _fill(
     # each, a GPU gets its need or the common `level`, whichever is lower.
     for targets in (expected, highest):
         needs = at_least(map(sub, minima(targets, ceilings), limits), 0.0)
-        level = _water_level(needs, pool)
+        level = water_level(needs, pool)
         limits = list(map(add, limits, needs if level == inf else at_most(needs, level)))
         pool -= sum(needs)
         if pool <= 0:
@@ -713,14 +713,14 @@ def _fill(
     return limits
 
 
-def _limit_at_floor(node: NodeDemand, gpu: GpuDemand) -> float:
+def limit_at_floor(node: NodeDemand, gpu: GpuDemand) -> float:
     """Return a GPU's limit while its node's cap is at the slot's floor."""
     span = node.highest_watts - node.lowest_watts
     ratio = min(1.0, max(0.0, node.floor_watts - node.lowest_watts) / span) if span > 0 else 0.0
     return min(gpu.ceiling_watts, gpu.lowest_watts + ratio * (gpu.highest_watts - gpu.lowest_watts))
 
 
-def _water_level(needs: Sequence[float], pool: float) -> float:
+def water_level(needs: Sequence[float], pool: float) -> float:
     """Return the most that any need gets if `pool` is shared equally; infinite if all fit."""
     if sum(needs) <= pool:
         return inf

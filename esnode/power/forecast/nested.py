@@ -11,17 +11,17 @@ from math import inf
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from esnode.power.forecast.domain_part import Setting, in_node_watts
-from esnode.power.forecast.model import NodeDemand, _BudgetPart, _limits_by_step, _score
+from esnode.power.forecast.model import BudgetPart, NodeDemand, limits_at_each_step, score
 from esnode.power.forecast.rack import Demands, node_slots
 
 
-def budget_parts(settings: Mapping[str, Setting]) -> dict[NodeId, tuple[_BudgetPart, ...]]:
+def budget_parts(settings: Mapping[str, Setting]) -> dict[NodeId, tuple[BudgetPart, ...]]:
     """Return each node's equal part of every budget that covers it.
 
     The parts of the nodes that can be read add up to their pool, so that any other node is assumed
     to use its equal part.
     """
-    parts: dict[NodeId, tuple[_BudgetPart, ...]] = {}
+    parts: dict[NodeId, tuple[BudgetPart, ...]] = {}
     for domain, setting in settings.items():
         layout, budget_watts, peak_watts, _ = in_node_watts(setting)
         slots = node_slots(layout)
@@ -29,7 +29,7 @@ def budget_parts(settings: Mapping[str, Setting]) -> dict[NodeId, tuple[_BudgetP
         mean_watts = layout.spare_watts(budget_watts) if peak_watts else inf
         for slot in slots:
             assert slot.node_id is not None
-            part = _BudgetPart(
+            part = BudgetPart(
                 domain,
                 slot.floor_watts + shared_watts / len(slots),
                 slot.floor_watts + mean_watts / len(slots),
@@ -63,7 +63,7 @@ class JointPrediction:
         for node_id, node in self._nodes.items():
             self._columns[node_id] = range(first, first + len(node.gpus))
             first += len(node.gpus)
-        self._limits = list(_limits_by_step(list(self._nodes.values()), inf, inf))
+        self._limits = list(limits_at_each_step(list(self._nodes.values()), inf, inf))
 
     def last_limits(self, node_id: NodeId) -> list[float]:
         """Return the limits of a node's GPUs at the end of the demand."""
@@ -80,4 +80,4 @@ class JointPrediction:
         columns = [column for node_id in known for column in self._columns[node_id]]
         limits = (step.of_columns(columns) for step in self._limits)
         nodes = [self._nodes[node_id] for node_id in known]
-        return _score(nodes, limits).speed_ratio if columns else None
+        return score(nodes, limits).speed_ratio if columns else None

@@ -22,7 +22,7 @@ from cluster.power.ledger.layout import Layout
 from esnode.model.documents.capacity import Method
 from esnode.power.forecast.assumptions import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.forecast.calibration import MARGIN_RATIO
-from esnode.power.forecast.comparison import Comparison, _count_until
+from esnode.power.forecast.comparison import Comparison, count_until
 from esnode.power.forecast.forecast import Gain, gain_over
 from esnode.power.forecast.model import NodeDemand, Prediction
 from esnode.power.forecast.prediction_cache import PredictionCache
@@ -95,7 +95,7 @@ class Outlook(Comparison):
         if is_too_slow(0):
             return 0
         room = SLOTS_MAX - len(self.layout.slots) + empty_slot_count(self.layout)
-        return _count_until(is_too_slow, range(1, room + 1))
+        return count_until(is_too_slow, range(1, room + 1))
 
     def best_method(self) -> Method | None:
         """Return the set-up that beats tuned caps, if any.

@@ -21,9 +21,9 @@ from esnode.power.forecast.model import (
     DemandStep,
     NodeDemand,
     Prediction,
-    _work_watts,
     predict,
     predict_caps,
+    work_watts,
 )
 from esnode.power.forecast.prediction_cache import PredictionCache
 from esnode.power.forecast.thinned_steps import thinned_steps
@@ -148,15 +148,15 @@ def predict_rack(
     `is_static` predicts fixed, equal caps instead; with a peak, those at which a fully busy rack
     meters its budget. With `knows_demand` as well, only each minute of this demand keeps it.
     """
-    known = list(_known_nodes(layout, demands).values())
+    known = list(nodes_with_demand(layout, demands).values())
     model = partial(
         cache.predict if cache else predict, is_static=is_static, knows_demand=knows_demand
     )
-    bounds = _shared_and_metered_watts(layout, budget_watts, peak_watts, added)
+    bounds = shared_and_metered_watts(layout, budget_watts, peak_watts, added)
     return _predict_scaled(model, known, len(node_slots(layout)) + added, *bounds)
 
 
-def _shared_and_metered_watts(
+def shared_and_metered_watts(
     layout: Layout, budget_watts: int, peak_watts: int | None, added: int = 0
 ) -> tuple[float, float]:
     """Return what the caps may total above the floors, and what the meters may total."""
@@ -198,7 +198,7 @@ def _predict_scaled(
         if group.speed_ratio is not None and group.gpu_watts is not None:
             group_results.append((group.speed_ratio, group.gpu_watts, *group.curve_speed_ratios))
             gpus = (gpu for node in nodes for gpu in node.gpus)
-            weights.append(sum(_work_watts(gpu, step) for gpu in gpus for step in gpu.steps))
+            weights.append(sum(work_watts(gpu, step) for gpu in gpus for step in gpu.steps))
     if not group_results:
         return Prediction(speed_ratio=None, gpu_watts=None)
     speed, watts, *curves = (fmean(column, weights) for column in zip(*group_results, strict=True))
@@ -218,7 +218,7 @@ def predict_rack_caps(
     layout: Layout, budget_watts: int, demands: Demands, peak_watts: int | None = None
 ) -> dict[str, int]:
     """Return the cap of each known node, by slot."""
-    known = _known_nodes(layout, demands)
+    known = nodes_with_demand(layout, demands)
     bound_watts = peak_watts or budget_watts
     known_ratio = len(known) / len(node_slots(layout))
     floors = sum(node.floor_watts for node in known.values())
@@ -231,7 +231,7 @@ def predict_rack_caps(
     return {name: int(cap) for name, cap in zip(known, caps, strict=True)}
 
 
-def _known_nodes(layout: Layout, demands: Demands) -> dict[str, NodeDemand]:
+def nodes_with_demand(layout: Layout, demands: Demands) -> dict[str, NodeDemand]:
     """Return the nodes with a known demand, by slot, each with its slot's floor."""
     return {
         slot.name: replace(demands[slot.node_id], floor_watts=slot.floor_watts)

@@ -41,7 +41,7 @@ _RIPPLE_READINGS_MIN = 4
 _RIPPLE_READINGS_MAX = 100
 _NEW_RIPPLE_STEPS = 5
 """The latest changes between readings, which reveal a ripple that has just begun."""
-_STANDARD_ERRORS = 3.5
+STANDARD_ERRORS = 3.5
 """An excess must be this many standard errors above the ripple to count."""
 _DEVIATION_MAX = 0.12
 """The most scatter that is excused, as a part of the limit."""
@@ -111,7 +111,7 @@ class _DeviceState:
         # limit had time to take effect.
         is_settled = self.recent[0].at_seconds >= self.lowered_seconds + settle_seconds
         self.ratios.appendleft(watts / (self.limit_watts or inf))
-        if not _allows(self.limit_watts, mean):
+        if not allows(self.limit_watts, mean):
             # Rule 5: prefer the driver's average, and excuse an excess that ripple explains.
             if at_seconds - self.driver_mean_seconds < AVERAGE_SECONDS:
                 mean = self.driver_mean_watts if is_settled else min(mean, self.driver_mean_watts)
@@ -135,8 +135,8 @@ class _DeviceState:
         if deviation <= ERROR_RATIO / 2:
             return False
         for period in (ratios[: len(self.recent)], ratios[: _RIPPLE_READINGS_MAX // 4], ratios):
-            error = _STANDARD_ERRORS * deviation / sqrt(len(period))
-            if not _allows(1.0, sum(period) / len(period) - error):
+            error = STANDARD_ERRORS * deviation / sqrt(len(period))
+            if not allows(1.0, sum(period) / len(period) - error):
                 return False
         return True
 
@@ -160,9 +160,9 @@ class _DeviceState:
 
     def excessive_since_seconds(self) -> float | None:
         """Return when the latest draw was last allowed, or None if it was allowed when read."""
-        if self.draw_watts is None or _allows(self.limit_watts, self.draw_watts):
+        if self.draw_watts is None or allows(self.limit_watts, self.draw_watts):
             return None
-        allowed = [until for until, watts in self.earlier if _allows(watts, self.draw_watts)]
+        allowed = [until for until, watts in self.earlier if allows(watts, self.draw_watts)]
         since = max(allowed, default=-inf)
         return since if self.read_seconds > since else None
 
@@ -218,7 +218,7 @@ class ComplianceMonitor:
         lowest = state.lowest_draw_watts
         if state.is_lowest_draw_tentative and since is None:
             state.lowest_draw_watts = None
-        elif lowest and lowest <= state.limit_watts and _allows(mean, lowest):
+        elif lowest and lowest <= state.limit_watts and allows(mean, lowest):
             state.lowest_draw_seconds = at_seconds  # still loaded
         elif at_seconds - state.lowest_draw_seconds > _LOWEST_DRAW_SECONDS:
             state.lowest_draw_watts = None
@@ -226,14 +226,14 @@ class ComplianceMonitor:
         if since is None or at_seconds - since < self._settle_seconds:
             # The draw is allowed, or may still be settling.
             state.late_count = 0
-            if state.alarm_watts is not None and _allows(state.alarm_watts, watts):
+            if state.alarm_watts is not None and allows(state.alarm_watts, watts):
                 state.alarm_watts = None
             return ""
 
         state.late_count += 1
-        if state.late_count < ALARM_READINGS or _allows(state.limit_watts, mean):
+        if state.late_count < ALARM_READINGS or allows(state.limit_watts, mean):
             return ""
-        if _is_near_minimum(state.minimum_watts, mean, state.maximum_watts):
+        if is_near_minimum(state.minimum_watts, mean, state.maximum_watts):
             # Rule 6: the device is healthy, but cannot draw less.
             state.alarm_watts = None
             may_be_tail = at_seconds - since < self._settle_seconds + _TAIL_SECONDS
@@ -282,15 +282,15 @@ class ComplianceMonitor:
         if state is None or state.draw_watts is None or state.limit_watts == inf:
             return False
         is_new = state.read_seconds > state.since_seconds
-        return is_new and _allows(state.limit_watts, state.draw_watts)
+        return is_new and allows(state.limit_watts, state.draw_watts)
 
 
-def _allows(limit_watts: float, draw_watts: float) -> bool:
+def allows(limit_watts: float, draw_watts: float) -> bool:
     """Whether a draw is within a limit, allowing for measurement error."""
     return draw_watts <= limit_watts * (1.0 + ERROR_RATIO)
 
 
-def _is_near_minimum(minimum_watts: float, draw_watts: float, maximum_watts: float) -> bool:
+def is_near_minimum(minimum_watts: float, draw_watts: float, maximum_watts: float) -> bool:
     """Whether a healthy device may draw this much at its lowest limit."""
     return draw_watts <= max(_NEAR_MINIMUM_RATIO * minimum_watts, _IDLE_RATIO_MAX * maximum_watts)
 
@@ -300,8 +300,8 @@ def _counted_watts(lowest_draw_watts: float) -> int:
     return ceil(lowest_draw_watts * _LOWEST_DRAW_HEADROOM_RATIO)
 
 
-def _floor_share_watts(minimum_watts: int, lowest_draw_watts: float) -> int:
+def floor_share_watts(minimum_watts: int, lowest_draw_watts: float) -> int:
     """Return what a floor must allow for a device that cannot draw less than this."""
-    if _allows(minimum_watts, lowest_draw_watts):
+    if allows(minimum_watts, lowest_draw_watts):
         return max(minimum_watts, ceil(lowest_draw_watts))
     return _counted_watts(lowest_draw_watts)

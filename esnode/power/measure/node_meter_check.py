@@ -24,7 +24,7 @@ LATE_METER_SECONDS = 65.0
 """Most meters show a change of the load within this time, even those that average a minute."""
 _HIGHEST_RATIO = 1.5
 """A reading above this multiple of the highest possible draw is a fault."""
-_STUCK_RATIO = 0.1
+STUCK_RATIO = 0.1
 """A meter that ignores a change of this part of its reading is stuck."""
 _FAULT_SECONDS = 3.0
 """A fault counts once no reading has been plausible for this long."""
@@ -256,7 +256,7 @@ class NodeMeterCheck:
         lowest_watts, highest_watts = held.devices_range_watts
         draws = self.estimator.history.since(-inf)
         moved_watts = max(min(draws) - highest_watts, lowest_watts - max(draws))
-        return moved_watts > _STUCK_RATIO * held.watts
+        return moved_watts > STUCK_RATIO * held.watts
 
     def _is_fault_lasting(self, now: float) -> bool:
         return self._plausible_seconds is None or now - self._plausible_seconds >= _FAULT_SECONDS
@@ -276,6 +276,6 @@ class NodeMeterCheck:
             return MeterState.BELOW_DEVICES
         if meter.source == self._partial_source and meter.power_watts < devices_watts:
             return MeterState.BELOW_DEVICES
-        if estimator.unanswered_watts(now) > _STUCK_RATIO * meter.power_watts:
+        if estimator.unanswered_watts(now) > STUCK_RATIO * meter.power_watts:
             return MeterState.STUCK
         return None

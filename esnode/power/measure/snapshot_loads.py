@@ -37,7 +37,7 @@ class NodeDraw:
 
 def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:
     """Return the load of each GPU and CPU package."""
-    loads = {state.uuid: _gpu_load(state) for state in snapshot.gpus}
+    loads = {state.uuid: gpu_load(state) for state in snapshot.gpus}
     for zone in snapshot.power.zones:
         if zone.power_watts is not None:
             loads[zone.path] = DeviceLoad(draw_watts=zone.power_watts, is_capped=None)
@@ -56,7 +56,7 @@ def gpus_without_limit(snapshot: Snapshot) -> dict[str, bool]:
     }
 
 
-def _gpus_with_unknown_limit(snapshot: Snapshot) -> list[str]:
+def gpus_with_unknown_limit(snapshot: Snapshot) -> list[str]:
     """Return the GPUs that are down, or whose limit may be unreadable at present.
 
     A settable GPU whose limit becomes unsupported looks like one whose firmware sets the limit. The
@@ -103,7 +103,8 @@ def _lacks_limit_support(state: GpuState) -> bool:
     return state.reading is not None and state.reading.capabilities.limit is LimitControl.NONE
 
 
-def _gpu_load(state: GpuState) -> DeviceLoad:
+def gpu_load(state: GpuState) -> DeviceLoad:
+    """Return a GPU's load as the planner needs it."""
     reading = state.reading
     if reading is None:
         return DeviceLoad(draw_watts=None, is_capped=None)

@@ -28,9 +28,9 @@ from cluster.status.unmet import NodeChecks, UnmetKind
 from esnode.model.readings.gpu_problem import GpuProblem
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.enforce.boot_records import (
-    _record_current_reserves,
     has_gate_file,
     record_budget_limits,
+    record_current_reserves,
     was_capped_this_boot,
 )
 from esnode.power.enforce.budget_marker import MarkedBudget
@@ -224,12 +224,12 @@ class PowerController:
     def set_meter_settings(self, settings: frozenset[str]) -> None:
         """Record the node's meters, and forget what a replaced or disabled meter showed."""
         deps = self.deps
-        if not deps._meter_settings <= settings:
-            deps._supply_faults = None
+        if not deps.meter_settings <= settings:
+            deps.supply_faults = None
             if writer := self.limits.writer:
                 tracker = deps.demand_estimator.tracker
                 tracker.reserve_learner.forget_meter(writer.devices, deps.clock())
-        deps._meter_settings = settings
+        deps.meter_settings = settings
 
     def attach_host(self, host: "ClusterHost") -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
@@ -340,12 +340,12 @@ class PowerController:
         if is_contested != bool(self.deps.facts.contested):
             self.deps.record(contested=CONTESTED if is_contested else "")
             if self.governor is not None:
-                self.governor._constrain()
+                self.governor.constrain()
 
     def _check_supplies(self, snapshot: Snapshot) -> None:
         self._failed_supplies = ""
         ratios = {}
-        faults = self.deps._supply_faults = latest_supply_faults(self.deps._supply_faults, snapshot)
+        faults = self.deps.supply_faults = latest_supply_faults(self.deps.supply_faults, snapshot)
         if self.host is not None and faults is not None:
             ipmi = faults.reading()
             identity = self.host.keys.identity
@@ -354,7 +354,7 @@ class PowerController:
             configs = self.deps.rack_state.domain_configs.values()
             ratios = derating_ratios(wiring, identity.rack, identity.name, ipmi, configs)
         if self.governor is not None:
-            self.governor.power._derate(ratios)
+            self.governor.power.derate(ratios)
 
     @property
     def _is_throttled(self) -> bool:
@@ -382,7 +382,7 @@ class PowerController:
                 writer.error,
                 writer.busy_reason,
                 *self._unbounded_gpus(),
-                *self._lost_gpus_above_cap(),
+                *self.lost_gpus_above_cap(),
                 *devices.refused_reductions(),
             )
             fault = next(filter(None, faults), "")
@@ -412,7 +412,7 @@ class PowerController:
         if self.governor is not None:
             for problem in self._unbounded_gpus():
                 yield f"{problem}; the node's draw is unbounded, so job starts are blocked"
-            yield from self._lost_gpus_above_cap()
+            yield from self.lost_gpus_above_cap()
             yield from self._persistence_warnings
 
     def _monitor_devices(self, devices: PowerDevices, snapshot: Snapshot) -> None:
@@ -476,7 +476,7 @@ class PowerController:
             return self.host.keys.identity.rack
         return "" if self.governor is None else self.governor.identity.rack
 
-    def _record_clock_offset(self, offset: str) -> None:
+    def record_clock_offset(self, offset: str) -> None:
         """Note how the wall clock differs from the cluster's; empty if it agrees."""
         self._clock_offset = offset
 
@@ -502,8 +502,8 @@ class PowerController:
             keeps_watts_for_raises=bool(
                 writer and deps.rack_state.domain_configs and writer.devices.keeps_watts_for_raises
             ),
-            unbounded_gpus=writer.devices._gpu_problems if writer else (),
-            lost_gpus=tuple(map(GpuProblem.of, writer.devices._lost_gpus.names)) if writer else (),
+            unbounded_gpus=writer.devices.gpu_problems if writer else (),
+            lost_gpus=tuple(map(GpuProblem.of, writer.devices.lost_gpus.names)) if writer else (),
             persistence_warnings=self._persistence_warnings,
             ledger_error=self.error,
             budget_racks=deps.settings.budget_racks,
@@ -512,7 +512,7 @@ class PowerController:
             unconfirmed_watts=deps.demand_estimator.tracker.unconfirmed_watts,
             outdated_floor=writer.devices.outdated_floor if writer else None,
             failed_supplies=self._failed_supplies,
-            pdu_conflicts=deps.meters._pdu_conflicts,
+            pdu_conflicts=deps.meters.pdu_conflicts,
             clock_offset=self._clock_offset,
         )
         return tuple(check_node(evidence))
@@ -532,10 +532,10 @@ class PowerController:
     def _unbounded_gpus(self) -> list[str]:
         return [str(detail) for kind, detail in self.findings if kind is UnmetKind.GPU_UNBOUNDED]
 
-    def _lost_gpus_above_cap(self) -> list[str]:
+    def lost_gpus_above_cap(self) -> list[str]:
         """Name the lost GPUs while the node's cap has no room for their maximum."""
         writer = self.limits.writer
-        if writer is None or not (lost := writer.devices._lost_gpus.names):
+        if writer is None or not (lost := writer.devices.lost_gpus.names):
             return []
         cap_watts = writer.devices.cap_watts
         if self._is_cap_confirmed or cap_watts is None or writer.devices.lowest_watts <= cap_watts:
@@ -560,7 +560,7 @@ class PowerController:
             return ""
         if faults := (
             *devices.refused_reductions(only_uncapped=True),
-            *self._lost_gpus_above_cap(),
+            *self.lost_gpus_above_cap(),
         ):
             return faults[0]
         if self._capped_boot_id == self.deps.read_boot_id():
@@ -818,7 +818,7 @@ class PowerController:
         await self._discovery.check_gpu_count(self.hardware)
         store = self.deps.ledger_store
         if self.deps.settings.may_be_workstation:
-            await store.in_thread(_record_current_reserves, store.folder)
+            await store.in_thread(record_current_reserves, store.folder)
         await store.in_thread(record_budget_limits, store.folder, True)
         governor = PowerGovernor(
             self.deps,
@@ -829,7 +829,7 @@ class PowerController:
             may_create_ledger=not is_lost,
             weights=lambda: self._weights,
         )
-        governor.power._continue_from(self._verified_ledgers)
+        governor.power.continue_from(self._verified_ledgers)
         self._verified_ledgers.clear()
         self.governor = governor
         try:
@@ -839,7 +839,7 @@ class PowerController:
                     self._persistence.keep_on, self.hardware, self.deps.read_boot_id()
                 )
                 await governor.run()
-                self._verified_ledgers = governor.power._verified_ledgers()
+                self._verified_ledgers = governor.power.verified_ledgers()
                 nursery.cancel_scope.cancel()
         finally:
             self.governor = None

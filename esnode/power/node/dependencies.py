@@ -105,11 +105,11 @@ class PowerDependencies:
     """Remembers outside the state directory that a budget applies."""
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
-    _cuts_ppm: dict[str, int] = field(default_factory=dict)
+    cuts_ppm: dict[str, int] = field(default_factory=dict)
     """The emergency cut of each domain, for the next governor."""
-    _meter_settings: frozenset[str] = frozenset()
+    meter_settings: frozenset[str] = frozenset()
     """Identifies each configured source of the node's own draw."""
-    _supply_faults: SupplyFaults | None = None
+    supply_faults: SupplyFaults | None = None
 
     @property
     def mode(self) -> NodeMode:

@@ -53,7 +53,7 @@ def gossiped_power(
             state,
             power_cap_watts=cap,
             acknowledged_changes=governor.power.acknowledged,
-            pooled_draw_watts=governor.power._regulation.pooled_draw_watts,
+            pooled_draw_watts=governor.power.regulation.pooled_draw_watts,
         )
         state = fit_state(state, governor.power.rows(now))
     elif state.meters or state.domain_meters:

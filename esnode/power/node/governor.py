@@ -221,11 +221,11 @@ class PowerGovernor:
 
     def _restore_cuts(self, now: float) -> None:
         """Continue the last governor's emergency cuts, before any cap is chosen."""
-        cuts_ppm = self._deps._cuts_ppm
+        cuts_ppm = self._deps.cuts_ppm
         for domain_id, cut_ppm in list(cuts_ppm.items()):
             if not cut_ppm or domain_id not in self.power.domain_ids:
                 del cuts_ppm[domain_id]
-        self.power._restore_cuts(cuts_ppm, now)
+        self.power.restore_cuts(cuts_ppm, now)
 
     async def _persist_confirmations(self) -> None:
         deps = self._deps
@@ -238,7 +238,7 @@ class PowerGovernor:
     async def _start_cap(self) -> None:
         """Give the core the enforced cap and the configured node limit."""
         await self._link.start()
-        self._constrain()
+        self.constrain()
 
     def _read_freeze(self) -> None:
         """Reread from the operator log whether the rack is frozen, and apply that."""
@@ -254,7 +254,7 @@ class PowerGovernor:
             weights=self._weights(),
             slot_floor_watts=self._slot_floor,
             older_peers=self._deps.rack_state.older_peers(),
-            may_pool=self._deps.rack_state._relays_pooled_draws(),
+            may_pool=self._deps.rack_state.relays_pooled_draws(),
             observers=observers,
             is_leaving=self.freeze is None and self._deps.departure.is_leaving,
             is_vacant=self.freeze is None and self._deps.departure.is_vacant,
@@ -266,7 +266,7 @@ class PowerGovernor:
         self._link.report_demand()
         self._execute_all(self.power.trade_now(self._deps.clock()))
 
-    def _constrain(self) -> None:
+    def constrain(self) -> None:
         """Bound the cap by the node's own limit, a freeze, and a copy of this node."""
         bounds: list[tuple[int, str]] = []
         if self.freeze is not None:
@@ -385,7 +385,7 @@ class PowerGovernor:
             self._scope.cancel()  # restart with the new floor and the right ledgers
             return
         self._read_freeze()
-        self._constrain()
+        self.constrain()
         now = self._deps.clock()
         self.power.set_racks(rack_state.racks)
         limits, unix_seconds = self._unexpired_limits()
@@ -402,7 +402,7 @@ class PowerGovernor:
 
     def _unexpired_limits(self) -> tuple[dict[PowerDomainId, list[RackLimit]], float]:
         """Return each domain's temporary limits and fallback, and the time by which they count."""
-        unix_seconds, step_seconds = self._deps.rack_state._limit_clock.read()
+        unix_seconds, step_seconds = self._deps.rack_state.limit_clock.read()
         unexpired = {}
         for domain_id, signed_limits in self._deps.rack_state.domain_limits.items():
             # The enforcer restarts its grace period whenever a limit compares unequal.
@@ -481,8 +481,8 @@ class PowerGovernor:
         deps = self._deps
         now = self._deps.clock()
         self._link.apply(self._policy())
-        self.power._record_members(deps.rack_state._maxima(), deps.rack_state._caps())
-        self.power._record_draws(deps.rack_state._pooled_draws())
+        self.power.record_members(deps.rack_state.maxima(), deps.rack_state.caps())
+        self.power.record_draws(deps.rack_state.pooled_draws())
         for alarm in self._link.observe(snapshot):
             deps.alarm(alarm, is_standing=True)
         for domain_id, row in rows:
@@ -558,7 +558,7 @@ class PowerGovernor:
     def _execute(self, effect: Effect) -> None:
         deps = self._deps
         if isinstance(effect, EmergencyChanged):
-            deps._cuts_ppm[effect.domain_id] = effect.cut_ppm
+            deps.cuts_ppm[effect.domain_id] = effect.cut_ppm
         match effect:
             case PersistEntry(domain_id=domain_id, number=number, entry=entry):
                 deps.ledger_store.enqueue(domain_id, number, entry)

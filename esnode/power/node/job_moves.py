@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from cluster.base.ids import NodeId
 from cluster.power.domain_ids import is_rack_domain
 from esnode.power.node.controller import PowerController
-from esnode.power.node.view import _gossiped_rack, power_status_of
+from esnode.power.node.view import gossiped_rack, power_status_of
 from esnode.power.report.headroom import live_reports, unclaimed_watts
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ class JobMoves:
         from esnode.power.forecast.job_move import RackLoad
         from esnode.power.site.changes import occupied_layout
 
-        rack = _gossiped_rack(self._controller)
+        rack = gossiped_rack(self._controller)
         status = power_status_of(self._controller)
         if not (rack and status.view and status.node_id) or status.view.demand.is_fixed:
             return None

@@ -5,7 +5,7 @@ work may start. The agent's readiness probe and its Kubernetes taint use the sam
 `esnode power gate`.
 """
 
-from esnode.power.budgets.gate_check import _decide_gate, _GateFacts
+from esnode.power.budgets.gate_check import GateFacts, decide_gate
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.node.controller import PowerController
 from esnode.power.node.view import power_status_of
@@ -17,11 +17,12 @@ from esnode.power.report.status import PowerStatus
 
 def power_gate_of(power: PowerController) -> tuple[bool, str]:
     """Return whether work may start on this node, and the reason."""
-    return _decide_gate(_gate_facts(power_status_of(power)))
+    return decide_gate(gate_facts(power_status_of(power)))
 
 
-def _gate_facts(status: PowerStatus) -> _GateFacts:
-    return _GateFacts(
+def gate_facts(status: PowerStatus) -> GateFacts:
+    """Extract from a node's status what decides whether its gate is ready."""
+    return GateFacts(
         node=status.node,
         state=status.state,
         detail=status.detail,

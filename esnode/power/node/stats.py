@@ -68,7 +68,7 @@ def count_power(
         floor_watts=status.floor_watts,
         demand_watts=None if view is None else status.cap_watts(view.demand.demand_watts),
         shares_watts=tuple(
-            ((ledger.domain_id,), status._share_cap_watts(ledger)) for ledger in ledgers
+            ((ledger.domain_id,), status.share_cap_watts(ledger)) for ledger in ledgers
         ),
         is_gate_open=status.is_gate_open,
         is_refusing=None if actuator is None else actuator.is_refusing,

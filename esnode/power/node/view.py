@@ -33,7 +33,7 @@ from esnode.power.report.draw import FRESH_SECONDS, domain_draw, is_fresh
 from esnode.power.report.fixed_racks import gossiped_fixed_racks
 from esnode.power.report.observed import is_only_observed
 from esnode.power.report.status import DeviceFact, PeerPowerReport, PowerStatus
-from esnode.power.report.status_rack import _draw_of, describe_domain
+from esnode.power.report.status_rack import describe_domain, draw_of
 from esnode.power.report.status_remote import RemoteNodeReport, describe_nested_domains
 from esnode.power.unmet.kinds import TRAITS
 from esnode.power.wiring.signed import NO_WIRING, signed_wiring
@@ -63,7 +63,7 @@ def binding_domain_of(controller: PowerController) -> str:
     return "" if not domain_id or is_rack_domain(domain_id) else domain_id
 
 
-def _is_peak_binding(controller: PowerController) -> bool:
+def is_peak_binding(controller: PowerController) -> bool:
     """Whether a peak holds this node back, rather than a budget."""
     governor = controller.governor
     return governor is not None and governor.power.is_peak_binding(controller.deps.clock())
@@ -132,8 +132,8 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         settle_seen=None if devices is None else devices.draws.settling.observed,
         view=view,
         binding_domain=None if governor is None else governor.power.binding_domain(now),
-        is_peak_binding=_is_peak_binding(controller),
-        devices=() if devices is None else _device_facts(controller),
+        is_peak_binding=is_peak_binding(controller),
+        devices=() if devices is None else device_facts(controller),
         domain_configs=observable_configs(controller),
         rows=deps.rack_state.rows(now),
         peer_reports=deps.rack_state.peer_reports(now),
@@ -165,7 +165,7 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         name_of=partial(_name_of, controller),
         domain_limits=deps.rack_state.domain_limits,
         limit_compliances={} if governor is None else governor.power.limit_compliances,
-        unix_seconds=deps.rack_state._limit_clock.unix_seconds(),
+        unix_seconds=deps.rack_state.limit_clock.unix_seconds(),
         reset_tokens=controller.reset_tokens.issue(deps.rack_state.domain_configs, view),
         node_meter=None
         if discovered_devices is None
@@ -199,10 +199,10 @@ def _name_of(controller: PowerController, node_id: NodeId) -> str:
 
 
 def _shadow_rack(controller: PowerController) -> "ShadowRack | None":
-    return _gossiped_rack(controller) if controller.deps.settings.is_observing else None
+    return gossiped_rack(controller) if controller.deps.settings.is_observing else None
 
 
-def _gossiped_rack(controller: PowerController) -> "ShadowRack | None":
+def gossiped_rack(controller: PowerController) -> "ShadowRack | None":
     """Collect the rack's present demand and bound, for a forecast; None if anything is missing."""
     from esnode.power.report.gossiped import ShadowRack, gossiped_demands
 
@@ -222,7 +222,7 @@ def _gossiped_rack(controller: PowerController) -> "ShadowRack | None":
     demands = gossiped_demands(config.layout, states, gpu, deps.settings.speed_curve)
     if not demands:
         return None
-    now = deps.rack_state._limit_clock.unix_seconds()
+    now = deps.rack_state.limit_clock.unix_seconds()
     watts = config.budget_watts
     peak = config.peak_watts
 
@@ -249,7 +249,7 @@ def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, Do
     }
 
 
-def _other_circuits_of(controller: PowerController, status: PowerStatus) -> list[DomainStatus]:
+def other_circuits_of(controller: PowerController, status: PowerStatus) -> list[DomainStatus]:
     """Describe the rack's phases and banks that this node is not on, from its peers' gossip."""
     circuits = status.wiring.configs.values()
     configs = {
@@ -265,11 +265,11 @@ def _other_circuits_of(controller: PowerController, status: PowerStatus) -> list
     }
     limits = controller.host.peer.roster.limit_log.limits
     racks = {RackId(status.rack): nodes}
-    now = controller.deps.rack_state._limit_clock.unix_seconds()
+    now = controller.deps.rack_state.limit_clock.unix_seconds()
     return describe_nested_domains(configs, racks, limits, now, status.wiring)
 
 
-def _rack_draw_of(controller: PowerController, config: DomainConfig) -> DomainDraw:
+def rack_draw_of(controller: PowerController, config: DomainConfig) -> DomainDraw:
     """Return the draw of this node's rack, without the cost of a whole status."""
     deps = controller.deps
     meter = deps.meters.rack
@@ -277,7 +277,7 @@ def _rack_draw_of(controller: PowerController, config: DomainConfig) -> DomainDr
     return domain_draw(config, reports, meter.watts if meter else None, meter=meter)
 
 
-def _domain_draws_of(controller: PowerController) -> list[tuple[DomainConfig, DomainDraw]]:
+def domain_draws_of(controller: PowerController) -> list[tuple[DomainConfig, DomainDraw]]:
     """Return the draw of each budget that this node can observe, as in `/v1/power`."""
     configs = [
         config for config in observable_configs(controller).values() if not config.is_removed
@@ -285,10 +285,10 @@ def _domain_draws_of(controller: PowerController) -> list[tuple[DomainConfig, Do
     if not configs:
         return []
     status = power_status_of(controller)
-    return [(config, _draw_of(scoped_to(status, config), config)) for config in configs]
+    return [(config, draw_of(scoped_to(status, config), config)) for config in configs]
 
 
-def _rack_verdict_of(controller: PowerController) -> RackVerdict | None:
+def rack_verdict_of(controller: PowerController) -> RackVerdict | None:
     """Return the verdict on this node's rack, as in `/v1/power`; None if it knows no budget."""
     if (config := controller.deps.rack_state.rack_config) is None:
         return None
@@ -378,7 +378,7 @@ def _state(controller: PowerController, view: "PowerView | None") -> tuple[str, 
         lowest = hardware.devices.lowest_watts
         reason = parked_reason(view.actuator, floor_watts=governor.floor_watts, lowest_watts=lowest)
         if reason:
-            causes = (view.reason, *controller._lost_gpus_above_cap())
+            causes = (view.reason, *controller.lost_gpus_above_cap())
             return NodePowerState.PARKED, f"{reason}: {'; '.join(causes)}"
     if controller.unset_reason:
         return NodePowerState.ENFORCING, controller.unset_reason
@@ -416,7 +416,8 @@ def _has_static_slot(controller: PowerController) -> bool:
     )
 
 
-def _device_facts(controller: PowerController) -> tuple[DeviceFact, ...]:
+def device_facts(controller: PowerController) -> tuple[DeviceFact, ...]:
+    """Describe each device under power control."""
     assert not isinstance(controller.hardware, NoPowerHardware)
     return tuple(
         DeviceFact(

@@ -126,7 +126,7 @@ class PowerDevices(DeviceViews):
         """Divide the cap by demand, or equally if the policy says so."""
         if not (self.policy.is_frozen or self.policy.is_static):
             return self._cached_split(cap_watts, parts, self.chassis)
-        highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
+        highest = {device: entry.maximum_watts for device, entry in self.ranges.items()}
         return split_equally(cap_watts, parts, self.chassis, highest)
 
     def equal_gpu_limits(self, cap_watts: int) -> dict[str, int]:
@@ -140,7 +140,7 @@ class PowerDevices(DeviceViews):
         return {
             limit.device: limit.watts
             for limit in self._cached_split(cap_watts, tuple(parts), self.chassis)
-            if self._ranges[limit.device].kind == "gpu"
+            if self.ranges[limit.device].kind == "gpu"
         }
 
     def test_reductions(self) -> tuple[Limit, ...]:
@@ -157,7 +157,7 @@ class PowerDevices(DeviceViews):
     def restored_limits(self) -> tuple[Limit, ...]:
         """Return the limits that end a node cap: the originals, unless a claim is lower."""
         limits = []
-        for device, entry in self._ranges.items():
+        for device, entry in self.ranges.items():
             original = self.original_watts(device) or entry.default_watts or entry.maximum_watts
             claims = (claim.watts for claim in self._lasting_claims(device))
             watts = min(original, entry.maximum_watts, *claims)
@@ -168,7 +168,7 @@ class PowerDevices(DeviceViews):
     def _is_unowned(self, limit: Limit) -> bool:
         """Whether another program set this limit, so that it must be rewritten to be watched."""
         written_watts = self.external_writers.written_watts(limit.device)
-        is_writable = limit.watts >= self._ranges[limit.device].minimum_watts
+        is_writable = limit.watts >= self.ranges[limit.device].minimum_watts
         return is_writable and (written_watts is None or written_watts < limit.watts)
 
     def _writable_limit(self, limit: Limit) -> Limit:
@@ -179,7 +179,7 @@ class PowerDevices(DeviceViews):
         """
         if limit.watts > (self.draws.compliance.lowest_draw_watts(limit.device) or 0):
             return limit
-        return replace(limit, watts=self._allowed(self._ranges[limit.device]).minimum_watts)
+        return replace(limit, watts=self._allowed(self.ranges[limit.device]).minimum_watts)
 
     def _fit_raises(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
         """Scale raises to the watts that have settled, so that a job's GPUs rise together."""
@@ -208,7 +208,7 @@ class PowerDevices(DeviceViews):
 
     def _limit_for_unreadable(self, limit: Limit, room_watts: int) -> Limit:
         """Plan a device whose limit is unreadable: exceed its last limit only within the room."""
-        lowest = self._ranges[limit.device].minimum_watts
+        lowest = self.ranges[limit.device].minimum_watts
         last_watts = self.external_writers.written_watts(limit.device) or lowest
         # A reduction that was reported as failed may have applied.
         last_watts = min(last_watts, self._lowest_known_watts.get(limit.device, last_watts))
@@ -244,7 +244,7 @@ class PowerDevices(DeviceViews):
         """Return limits for claimed devices only, for use without a node cap."""
         targets: list[Limit] = []
         for device in dict.fromkeys(device for _, device in self._claims):
-            limits = self._ranges.get(device)
+            limits = self.ranges.get(device)
             claim = arbitrate(self._claims_on(device, is_capped=False))
             if limits is None or claim is None:
                 continue

@@ -42,7 +42,7 @@ from esnode.model.readings.limits import (
     LimitRefused,
 )
 from esnode.power.measure.chassis import NodeChassis
-from esnode.power.measure.compliance import _floor_share_watts, _is_near_minimum
+from esnode.power.measure.compliance import floor_share_watts, is_near_minimum
 from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
 from esnode.power.measure.idle_draws import IdleDraws
 from esnode.power.measure.settling import was_lowered_unconfirmed
@@ -53,7 +53,13 @@ from esnode.power.plan.external_writers import ExternalWriters, Finding
 from esnode.power.plan.lost_gpus import LostGpus
 from esnode.power.plan.policy import CapPolicy
 from esnode.power.plan.rejected_raises import PROBE_WATTS, RejectedRaises
-from esnode.power.plan.split import NodePart, _lowest, bound_watts, floor_watts, maximum_watts
+from esnode.power.plan.split import (
+    NodePart,
+    bound_watts,
+    floor_watts,
+    lowest_counted_watts,
+    maximum_watts,
+)
 from esnode.power.unmet.node import OutdatedFloor
 
 if TYPE_CHECKING:
@@ -101,7 +107,7 @@ class DeviceStates:
         self.idle_draws = IdleDraws()
         self.external_writers = external_writers
 
-        self._ranges: dict[str, LimitRange] = {}
+        self.ranges: dict[str, LimitRange] = {}
         self._limits: dict[str, EnforcedLimit] = {}
         self._peaks: dict[str, list[_TimedLimit]] = {}
         """Each device's recent limits, which may still affect its draw. Highest first."""
@@ -120,7 +126,7 @@ class DeviceStates:
         """The devices that answered the last discovery."""
         self._inherited: Mapping[str, LimitRange] = {}
         """The GPUs that an earlier agent found in this boot, and this agent has not."""
-        self._lost_gpus = LostGpus()
+        self.lost_gpus = LostGpus()
         self._unknown_limits: Iterable[str] = ()
         self.unlisted: tuple[str, ...] = ()
         """One message per accelerator that this node has, but no driver lists."""
@@ -142,10 +148,10 @@ class DeviceStates:
     def set_unlisted(self, messages: Iterable[str]) -> None:
         """Record the accelerators that the node has, but no driver lists."""
         self.unlisted = tuple(messages)
-        if len(self.unlisted) <= len(self._inherited.keys() & self._ranges.keys()):
+        if len(self.unlisted) <= len(self._inherited.keys() & self.ranges.keys()):
             self.unlisted = ()  # they were listed earlier in this boot, so their ranges are known
 
-    def _inherit_gpus(self, ranges: Iterable[LimitRange]) -> None:
+    def inherit_gpus(self, ranges: Iterable[LimitRange]) -> None:
         """Record, before discovery, the GPUs that were all of this boot's accelerators."""
         self._inherited = {entry.device: entry for entry in ranges}
 
@@ -190,12 +196,12 @@ class DeviceStates:
         found = {entry.device: entry for entry in ranges}
         self._listed = found.keys() - silent
         if not self._listed.isdisjoint(self._inherited):
-            self._ranges = {**self._inherited, **self._ranges}
-        self._ranges = self._ranges | found
+            self.ranges = {**self._inherited, **self.ranges}
+        self.ranges = self.ranges | found
         self._inherited = {gpu: entry for gpu, entry in self._inherited.items() if gpu not in found}
-        self.draws.track(self._ranges.values())
-        if self._ranges:
-            self.node_chassis.record_devices(self._ranges)
+        self.draws.track(self.ranges.values())
+        if self.ranges:
+            self.node_chassis.record_devices(self.ranges)
 
     def record_gpus(self, gpus: Mapping[str, bool]) -> None:
         """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
@@ -208,10 +214,10 @@ class DeviceStates:
     @property
     def unbounded(self) -> tuple[str, ...]:
         """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
-        return tuple(map(str, self._gpu_problems))
+        return tuple(map(str, self.gpu_problems))
 
     @property
-    def _gpu_problems(self) -> tuple[str, ...]:
+    def gpu_problems(self) -> tuple[str, ...]:
         """The same messages. Each that names a known GPU is a `GpuProblem`."""
         lost = [
             GpuProblem.of(gpu, f"not responding ({reason})") for gpu, reason in self._lost.items()
@@ -220,15 +226,15 @@ class DeviceStates:
         missing_count = sum(gpu not in self._listed for gpu in self.gpu_names) if lost else 0
         if len(lost) <= missing_count < len(self.gpu_names):
             lost = []
-        uncounted = self.node_chassis.uncounted(self._gpus, self._ranges)
+        uncounted = self.node_chassis.uncounted(self._gpus, self.ranges)
         # Without a cap, this shows in a preview that the gate would stay closed. Under a cap, such
         # a GPU keeps the limit that it has accepted, so the others need not fall to their lowest.
         unreadable = (
             GpuProblem.of(gpu, "its power limit cannot be read")
             for gpu in (self._unknown_limits if self.cap_watts is None else ())
-            if gpu in self._ranges
+            if gpu in self.ranges
             and self.upper_bound_watts(gpu) is None
-            and gpu not in self._lost_gpus.names
+            and gpu not in self.lost_gpus.names
         )
         return (*lost, *self.unlisted, *uncounted, *unreadable)
 
@@ -254,7 +260,7 @@ class DeviceStates:
     def _has_failed_reduction(self, device: str) -> bool:
         """Whether the last write to a GPU was a reduction that failed or timed out."""
         refusal = self._refusals.get(device)
-        if refusal is None or refusal.is_postponed or self._ranges[device].kind != "gpu":
+        if refusal is None or refusal.is_postponed or self.ranges[device].kind != "gpu":
             return False
         return refusal.asked_watts < (self.upper_bound_watts(device) or 0)
 
@@ -265,27 +271,27 @@ class DeviceStates:
     @property
     def is_any_settable(self) -> bool:
         """Whether any device accepts a limit."""
-        return not all(map(self._is_locked, self._ranges.values()))
+        return not all(map(self._is_locked, self.ranges.values()))
 
     @property
     def names(self) -> tuple[str, ...]:
         """The devices that have a limit range."""
-        return tuple(self._ranges)
+        return tuple(self.ranges)
 
     @property
     def gpu_names(self) -> tuple[str, ...]:
         """The GPUs that have a limit range."""
-        return tuple(device for device, entry in self._ranges.items() if entry.kind == "gpu")
+        return tuple(device for device, entry in self.ranges.items() if entry.kind == "gpu")
 
     @property
     def lost_gpus_watts(self) -> dict[str, int]:
         """The maximum of each lost GPU, at which it counts."""
-        return {gpu: self._ranges[gpu].maximum_watts for gpu in self._lost_gpus.names}
+        return {gpu: self.ranges[gpu].maximum_watts for gpu in self.lost_gpus.names}
 
     def draw_under_raises_watts(self, read_watts: float, since_seconds: float) -> float:
         """Return the most that the devices drew, if other programs' raises escaped the readings."""
         excess_watts = self.external_writers.raised_excess_watts(since_seconds)
-        highest_watts = sum(limits.maximum_watts for limits in self._ranges.values())
+        highest_watts = sum(limits.maximum_watts for limits in self.ranges.values())
         return max(read_watts, min(read_watts + excess_watts, highest_watts))
 
     @property
@@ -296,12 +302,12 @@ class DeviceStates:
     @property
     def chassis(self) -> Chassis:
         """Maximum uncapped load and power supply efficiency."""
-        return self.node_chassis.for_devices(self._ranges, self.policy.slot_floor_watts)
+        return self.node_chassis.for_devices(self.ranges, self.policy.slot_floor_watts)
 
     @property
     def outdated_floor(self) -> OutdatedFloor | None:
         """Set while the slot's floor has no room for the whole default reserve."""
-        return self.node_chassis.outdated_floor(self._ranges, self.policy.slot_floor_watts)
+        return self.node_chassis.outdated_floor(self.ranges, self.policy.slot_floor_watts)
 
     @property
     def needed_floor_watts(self) -> int | None:
@@ -321,28 +327,28 @@ class DeviceStates:
         chassis = self.chassis
         lowest = {"gpu": 0, "cpu": 0}
         for part in parts:
-            lowest[part.range.kind] += _lowest(part)
+            lowest[part.range.kind] += lowest_counted_watts(part)
         return {
             "floor_watts": floor_watts(parts, chassis),
             "gpus_watts": lowest["gpu"],
             "cpus_watts": lowest["cpu"],
             "reserve_watts": chassis.rest_watts,
-            "reserve_source": self.node_chassis.reserve_source(self._ranges, chassis.rest_watts),
+            "reserve_source": self.node_chassis.reserve_source(self.ranges, chassis.rest_watts),
         }
 
     def least_draw_watts(self, device: str) -> float:
         """Return a device's lowest limit, or its idle draw if that is higher and plausible."""
-        limits = self._ranges[device]
+        limits = self.ranges[device]
         idle = self.idle_draws.watts(device) or 0.0
-        is_plausible = _is_near_minimum(limits.minimum_watts, idle, limits.maximum_watts)
+        is_plausible = is_near_minimum(limits.minimum_watts, idle, limits.maximum_watts)
         return max(limits.minimum_watts, idle if is_plausible else 0.0)
 
     def _with_idle_draw(self, part: NodePart) -> NodePart:
         """Raise a device's minimum to cover an idle draw that is above it."""
-        minimum = self._ranges[part.range.device].minimum_watts
+        minimum = self.ranges[part.range.device].minimum_watts
         if (idle := self.least_draw_watts(part.range.device)) <= minimum:
             return part
-        watts = max(part.range.minimum_watts, _floor_share_watts(minimum, idle))
+        watts = max(part.range.minimum_watts, floor_share_watts(minimum, idle))
         highest = max(watts, part.range.maximum_watts)
         return replace(part, range=replace(part.range, minimum_watts=watts, maximum_watts=highest))
 
@@ -365,7 +371,7 @@ class DeviceStates:
         """The cap that current device limits enforce; None if any limit is unknown."""
         limits_watts = 0
         counts_raises = self._counts_raises
-        for limits in self._ranges.values():  # as `bound_watts`; `parts` is too slow for each poll
+        for limits in self.ranges.values():  # as `bound_watts`; `parts` is too slow for each poll
             if not self._is_settable(limits, counts_raises=counts_raises):
                 limits_watts += self._counted_range(limits).maximum_watts
             elif (watts := self.upper_bound_watts(limits.device)) is None:
@@ -384,7 +390,7 @@ class DeviceStates:
         """Whether the limits are this agent's, and meet the node's cap and every claim."""
         if self.cap_watts is None or self.in_force_watts != self.cap_watts:
             return False
-        for device, limits in self._ranges.items():
+        for device, limits in self.ranges.items():
             if self._is_locked(limits):
                 continue
             watts = self.pending_lower_watts(device) or self.upper_bound_watts(device) or 0
@@ -397,29 +403,30 @@ class DeviceStates:
     def is_held_above(self) -> bool:
         """Whether an external writer raises devices too high for the others to compensate."""
         return (
-            self._is_any_contested
+            self.is_any_contested
             and self.cap_watts is not None
             and floor_watts(self._bounds(counts_raises=True), self.chassis) > self.cap_watts
         )
 
     @property
-    def _is_any_contested(self) -> bool:
-        return any(map(self.external_writers.is_contested, self._ranges))
+    def is_any_contested(self) -> bool:
+        """Whether another program keeps overwriting the limit of any device."""
+        return any(map(self.external_writers.is_contested, self.ranges))
 
     @property
     def _counts_raises(self) -> bool:
         """Whether contested devices count at their highest limit, and refusing ones at theirs."""
         is_any_refusing = any(map(self._refuses_reduction, self._refusals))
-        return (self._is_any_contested or is_any_refusing) and not self.is_held_above
+        return (self.is_any_contested or is_any_refusing) and not self.is_held_above
 
     @property
     def keeps_watts_for_raises(self) -> bool:
         """Whether the node's cap covers another program's repeated raises."""
-        return self._is_any_contested and not self.is_held_above
+        return self.is_any_contested and not self.is_held_above
 
     def drawn_watts(self, now: float) -> int | None:
         """Bound the draw, counting noncompliant devices as measured; None if all comply."""
-        drawn = {device: self.draws.compliance.drawn_watts(device, now) for device in self._ranges}
+        drawn = {device: self.draws.compliance.drawn_watts(device, now) for device in self.ranges}
         if not any(drawn.values()):
             return None
         counted = []
@@ -433,13 +440,13 @@ class DeviceStates:
     @property
     def is_draw_measured(self) -> bool:
         """Whether a reading confirms that every device respects its current limit."""
-        return bool(self._ranges) and all(map(self.draws.compliance.is_measured, self._ranges))
+        return bool(self.ranges) and all(map(self.draws.compliance.is_measured, self.ranges))
 
     def record_poll(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Record polled limits and return new findings about external writers."""
         polls = []
         for poll in limits:
-            if poll.device in self._ranges:
+            if poll.device in self.ranges:
                 polls.append(self._with_throttle_flag(poll))
             else:
                 self.node_chassis.record_unlimited(poll)
@@ -453,7 +460,7 @@ class DeviceStates:
             self.node_chassis.record_module(poll)
             if self.originals and poll.enforced_watts is not None:
                 requested = poll.requested_watts or poll.enforced_watts
-                self.originals.record_poll(self._ranges[poll.device], requested, now)
+                self.originals.record_poll(self.ranges[poll.device], requested, now)
             reductions = self._reductions.pop(poll.device, None)
             if reductions and self.pending_lower_watts(poll.device):
                 # Only the reductions that this poll does not confirm remain pending.
@@ -461,14 +468,14 @@ class DeviceStates:
                 self._reductions[poll.device] = [
                     reduction for reduction in reductions if reduction.watts < upper_watts
                 ]
-            reach = self._ranges[poll.device]
+            reach = self.ranges[poll.device]
             self.draws.compliance.record_limit(
                 poll.device, poll.reported_watts, now, reach.minimum_watts, reach.maximum_watts
             )
             self.draws.compliance.record_driver_mean(poll.device, poll.mean_draw_watts, now)
         self.draws.record_poll(polls, now)
         is_readable = {gpu: self.upper_bound_watts(gpu) is not None for gpu in self.gpu_names}
-        self._lost_gpus.update(is_readable, self._listed, now)
+        self.lost_gpus.update(is_readable, self._listed, now)
         return self.external_writers.detect(polls, now)
 
     def _with_throttle_flag(self, poll: EnforcedLimit) -> EnforcedLimit:
@@ -542,7 +549,7 @@ class DeviceStates:
 
     def release(self) -> None:
         """Forget external writes because an operator released the devices."""
-        for device in self._ranges:
+        for device in self.ranges:
             self.external_writers.release(device)
 
     def record_loads(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
@@ -552,7 +559,7 @@ class DeviceStates:
     @property
     def devices_watts(self) -> float | None:
         """Total device draw in the last snapshot; None if any is unknown."""
-        return self.draws.total_watts(self._ranges)
+        return self.draws.total_watts(self.ranges)
 
     def parts(self) -> tuple[NodePart, ...]:
         """Return the devices as input for `split`."""
@@ -560,7 +567,7 @@ class DeviceStates:
 
     def _parts(self, *, counts_raises: bool) -> tuple[NodePart, ...]:
         return tuple(
-            self._part(limits, counts_raises=counts_raises) for limits in self._ranges.values()
+            self._part(limits, counts_raises=counts_raises) for limits in self.ranges.values()
         )
 
     def original_watts(self, device: str) -> int | None:
@@ -569,7 +576,7 @@ class DeviceStates:
 
     def _is_locked(self, limits: LimitRange) -> bool:
         """Whether the device is a lost GPU, or a CPU that has rejected its last limit."""
-        if limits.device in self._lost_gpus.names:
+        if limits.device in self.lost_gpus.names:
             return True
         refused = self._refusals.get(limits.device)
         return limits.kind == "cpu" and refused is not None and not refused.is_postponed
@@ -584,7 +591,7 @@ class DeviceStates:
         depend. `ignore_claims` omits this agent's claims and the original limits.
         """
         parts = []
-        for limits in self._ranges.values():
+        for limits in self.ranges.values():
             if is_settable := self._is_settable(limits, counts_raises=counts_raises):
                 reach = self._reachable_range(limits, ignore_claims=ignore_claims)
             else:
@@ -683,7 +690,7 @@ class DeviceStates:
         ceiling = self.external_writers.ceiling_watts(device)
         if ceiling is None or not self.external_writers.is_ceiling_out_of_band(device):
             return ceiling
-        return max(ceiling, self._ranges[device].minimum_watts) + PROBE_WATTS
+        return max(ceiling, self.ranges[device].minimum_watts) + PROBE_WATTS
 
     def _enforced(self, device: str) -> int | None:
         limit = self._limits.get(device)
@@ -727,7 +734,7 @@ class DeviceStates:
     def _note_peak(self, device: str, watts: int | None, now: float) -> None:
         """Count a limit for one settle time from now; an unknown one as the maximum."""
         if watts is None:
-            watts = self._ranges[device].maximum_watts
+            watts = self.ranges[device].maximum_watts
         higher = [
             peak
             for peak in self._peaks.get(device, [])
@@ -739,7 +746,7 @@ class DeviceStates:
         """Return the highest limit that may still affect the draw."""
         upper_watts = self.upper_bound_watts(device)
         if upper_watts is None:
-            upper_watts = self._ranges[device].maximum_watts
+            upper_watts = self.ranges[device].maximum_watts
         lowest_draw_watts = self.draws.compliance.lowest_draw_watts(device) or 0
         unsettled = (peak.watts for peak in self._peaks.get(device, []) if peak.until_seconds > now)
         return max(upper_watts, lowest_draw_watts, *unsettled)

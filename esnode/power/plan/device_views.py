@@ -42,7 +42,7 @@ class DeviceViews(DeviceStates):
 
     def views(self) -> tuple[DeviceView, ...]:
         """Return the devices' state for display."""
-        return tuple(self._view(device, limits) for device, limits in self._ranges.items())
+        return tuple(self._view(device, limits) for device, limits in self.ranges.items())
 
     def _view(self, device: str, limits: LimitRange) -> DeviceView:
         load = self.draws.newest(device)
@@ -65,7 +65,7 @@ class DeviceViews(DeviceStates):
 
     def limit_source(self, device: str) -> str:
         """Return what determines a limit: ``rack``, or the name of a `ClaimSource`."""
-        if device not in self._ranges or self._set_by(device) != "esnode":
+        if device not in self.ranges or self._set_by(device) != "esnode":
             return "other"
         claim = self.lowest_claim(device)
         if claim and self.cap_watts is None:
@@ -84,7 +84,7 @@ class DeviceViews(DeviceStates):
         budget, and last the original limit, which is the vendor's or the site's.
         """
         limit = self._limits.get(device)
-        limits = self._ranges[device]
+        limits = self.ranges[device]
         if limit is None or limit.enforced_watts is None:
             return None
         if limits.minimum_watts == limits.maximum_watts:
@@ -110,7 +110,7 @@ class DeviceViews(DeviceStates):
 
     def _set_by(self, device: str) -> str:
         limit = self._limits.get(device)
-        limits = self._ranges[device]
+        limits = self.ranges[device]
         if limit is None or limit.enforced_watts is None:
             return "unknown"
         if limits.is_set_by_firmware:

@@ -18,8 +18,8 @@ from esnode.model.readings.snapshot import Snapshot
 from esnode.power.measure.demand.gpu_uses import gpu_uses, model_digest
 from esnode.power.measure.snapshot_loads import (
     NodeDraw,
-    _gpus_with_unknown_limit,
     device_loads,
+    gpus_with_unknown_limit,
     gpus_without_limit,
 )
 from esnode.power.plan.device_limits import PowerDevices
@@ -81,7 +81,7 @@ class NodeDemandEstimator:
         `is_settled` means that the cap has been enforced for the settle time.
         """
         devices.record_gpus(gpus_without_limit(snapshot))
-        devices.record_unknown_limits(_gpus_with_unknown_limit(snapshot))
+        devices.record_unknown_limits(gpus_with_unknown_limit(snapshot))
         _, gang = self.power_class()
         if (gangs := self.gpu_gangs()) is None:
             gangs = {gpu.uuid: gang for gpu in snapshot.gpus if gang}

@@ -60,7 +60,7 @@ def bound_watts(parts: Sequence[NodePart], chassis: Chassis) -> int | None:
 
 def floor_watts(parts: Sequence[NodePart], chassis: Chassis) -> int:
     """Return the lowest enforceable cap, with every settable device at its minimum."""
-    load = chassis.rest_watts + sum(_lowest(part) for part in parts)
+    load = chassis.rest_watts + sum(lowest_counted_watts(part) for part in parts)
     return chassis.inlet_watts(load)
 
 
@@ -80,7 +80,7 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     load = chassis.allowed_load_watts(cap_watts)
     available = load - chassis.rest_watts - fixed_watts
 
-    lowest = [_lowest(part) for part in settable]
+    lowest = [lowest_counted_watts(part) for part in settable]
 
     # Scale each weight by the device's `scale_watts`. A device without one counts as the largest.
     largest = max((part.scale_watts or 1 for part in settable), default=1)
@@ -141,7 +141,8 @@ def _deadband_costs_speed(parts: Sequence[NodePart], targets: Sequence[int]) -> 
     """
     # How far each limit is below its target, as a fraction of its range.
     errors = [
-        (target - (_current_watts(part) or 0)) / max(1, part.range.maximum_watts - _lowest(part))
+        (target - (_current_watts(part) or 0))
+        / max(1, part.range.maximum_watts - lowest_counted_watts(part))
         for part, target in zip(parts, targets, strict=True)
     ]
     throttled = [
@@ -160,7 +161,7 @@ def _current_watts(part: NodePart) -> int | None:
     return part.requested_watts or part.enforced_watts
 
 
-def _lowest(part: NodePart) -> int:
+def lowest_counted_watts(part: NodePart) -> int:
     """Return the least that a device can be counted at."""
     return part.range.minimum_watts if part.is_settable else part.range.maximum_watts
 

@@ -85,7 +85,7 @@ class MeterService:
         self.overloads = OverloadMonitor()
         self.is_throttled = False
         """Set by the controller: whether an emergency cut lowers this node's cap."""
-        self._pdu_conflicts: tuple[str, ...] = ()
+        self.pdu_conflicts: tuple[str, ...] = ()
         """The stated facts that a PDU which this node reads contradicts."""
         self._mismatch = MismatchMonitor()
         self._current_reporter = CurrentReporter()
@@ -105,15 +105,15 @@ class MeterService:
         """The last agent's findings, until `_restore_at`."""
         self._restore_at = math.inf
 
-    def _restore(self, memory: MeterMemory) -> None:
+    def restore(self, memory: MeterMemory) -> None:
         """Use the last agent's findings wherever the meters give no new ones."""
         self._stored = None if memory == MeterMemory() else memory
 
-    def _memory(self) -> MeterMemory:
+    def memory(self) -> MeterMemory:
         """Return the findings for the next agent."""
         if self._stored is not None or not (self.rack or self.domains):
             return self._stored or MeterMemory()
-        loads = {key: tracker._other_load.stored() for key, tracker in self._trackers().items()}
+        loads = {key: tracker.other_load.stored() for key, tracker in self._trackers().items()}
         return MeterMemory(
             loads={key: load for key, load in loads.items() if load is not None},
             overloads=self.overloads.stored(),
@@ -131,7 +131,7 @@ class MeterService:
         self._stored = None
         for domain_id, tracker in self._trackers().items():
             if domain_id in stored.loads:
-                tracker._other_load.restore(stored.loads[domain_id], now)
+                tracker.other_load.restore(stored.loads[domain_id], now)
         wiring = signed_wiring(host.peer.roster.log, self._rack_name).wiring
         self.overloads.restore(stored.overloads, wiring)
         readers = {reader.node_id: reader for reader in stored.readers}
@@ -228,7 +228,7 @@ class MeterService:
         self._silent_readers = {
             node_id: node
             for node_id, node in self._silent_readers.items()
-            if node_id not in nodes and node_id not in rack_state._departed
+            if node_id not in nodes and node_id not in rack_state.departed
         }
         nodes |= self._silent_readers
         self._peer_readers = {
@@ -258,7 +258,7 @@ class MeterService:
         if total and total.state is MeterState.IMPLAUSIBLE and total.lower_bound_watts is None:
             pdus = ()  # a total far above the rack's maximum is that of other equipment
         readings = {one.id: one.currents for one in self.local if one.currents is not None}
-        self._pdu_conflicts = tuple(nameplate_conflicts(signed.wiring, pdus, readings))
+        self.pdu_conflicts = tuple(nameplate_conflicts(signed.wiring, pdus, readings))
         self._mismatch.update(rack, signed.wiring, config, pdus, nodes, now)
         self.overloads.update(
             signed,

@@ -92,7 +92,7 @@ class RackStateCache:
         self.domain_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
         """The same for each domain in `domain_configs`."""
         self._signed_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
-        self._limit_clock = LimitClock(lambda: chain(*self.domain_limits.values()))
+        self.limit_clock = LimitClock(lambda: chain(*self.domain_limits.values()))
         self.fallbacks = Fallbacks()
         self._last_watch: tuple[float, Container[str]] | None = None
         self.release_of = release_of
@@ -114,7 +114,7 @@ class RackStateCache:
         """The members of this rack, including this node."""
         self._states: dict[NodeId, bytes] = {}
         """Raw peer states, to skip decoding unchanged ones."""
-        self._departed: set[NodeId] = set()
+        self.departed: set[NodeId] = set()
         self._unanswering: set[NodeId] = set()
         """The members of this rack that do not answer the failure detector's probes."""
         self._refusing: set[NodeId] = set()
@@ -203,7 +203,7 @@ class RackStateCache:
                 is_frozen=key in frozen,
                 members=self._members(config, reacting),
                 rehearsal_id=self._rehearsal_id(config),
-                maxima=self._maxima(),
+                maxima=self.maxima(),
             )
             self._merge_limits()
 
@@ -235,7 +235,7 @@ class RackStateCache:
         limits = self._signed_limits[config.domain_id]
         if not (rehearsals := [one for one in limits if one.limit.terms.is_lost_feed]):
             return None
-        now = self._limit_clock.unix_seconds()
+        now = self.limit_clock.unix_seconds()
         return min(levels(rehearsals, config.budget_watts, now, now), default=None)
 
     def _merge_limits(self) -> None:
@@ -254,7 +254,7 @@ class RackStateCache:
         reports = [
             (meter, max(0.0, now - peer.at_seconds))
             for node_id, peer in self._rack_peers.items()
-            if node_id not in self._departed
+            if node_id not in self.departed
             for meter in (peer.state.meters if role == "rack" else peer.state.domain_meters)
         ]
         if role != "rack":
@@ -270,9 +270,9 @@ class RackStateCache:
         new: Rows = []
         for member in host.rack_peers():
             if member.status in (MemberState.LEFT, MemberState.REMOVED):
-                self._departed.add(member.node_id)
+                self.departed.add(member.node_id)
             else:
-                self._departed.discard(member.node_id)
+                self.departed.discard(member.node_id)
             if member.status in (MemberState.ALIVE, MemberState.DEGRADED):
                 self._unanswering.discard(member.node_id)
             else:
@@ -358,7 +358,7 @@ class RackStateCache:
 
     def loads(self, now: float) -> dict[NodeId, NodeLoad]:
         """Return what the other racks need to know about this rack's nodes."""
-        pooled = {node_id: draw.watts for node_id, draw in self._pooled_draws().items()}
+        pooled = {node_id: draw.watts for node_id, draw in self.pooled_draws().items()}
         return {
             node_id: NodeLoad(
                 age_seconds=report.age_seconds or 0.0,
@@ -424,11 +424,11 @@ class RackStateCache:
                 work=state.work,
                 needed_floor_watts=state.power_lowest_watts,
                 highest_watts=state.power_highest_watts,
-                has_left=node_id in self._departed,
+                has_left=node_id in self.departed,
                 reading_age_seconds=_reading_age_seconds(state),
                 is_shut_down=ConditionKind.AGENT_STOPPED in state.flags
                 and node_id not in self._refusing
-                and node_id not in self._departed,  # a former member is not probed
+                and node_id not in self.departed,  # a former member is not probed
                 is_off=node_id in retired and node_id in self._unanswering,
             )
             for node_id, (name, state, at) in self._rack_peers.items()
@@ -446,7 +446,7 @@ class RackStateCache:
             reports[node_id] = replace(last, cap_watts=None, is_unset=True, gate_reason=reason)
         return reports
 
-    def _maxima(self) -> Maxima:
+    def maxima(self) -> Maxima:
         """Return the rack's last reported maxima. An uncapped node may have uncounted devices."""
         return {
             node_id: state.power_highest_watts
@@ -454,7 +454,7 @@ class RackStateCache:
             if state.power_highest_watts and not state.is_power_unset
         }
 
-    def _caps(self) -> dict[NodeId, ReportedCap]:
+    def caps(self) -> dict[NodeId, ReportedCap]:
         """Return the last reported cap of each node, also of other racks."""
         caps = {
             node_id: ReportedCap(None if load.is_unset else load.cap_watts, at)
@@ -464,7 +464,7 @@ class RackStateCache:
             caps[node_id] = ReportedCap(None if state.is_power_unset else state.power_cap_watts, at)
         return caps
 
-    def _pooled_draws(self) -> dict[NodeId, PooledDraw]:
+    def pooled_draws(self) -> dict[NodeId, PooledDraw]:
         """Return the last pooled draw of each rack node. Unsupported agents do not pool."""
         return {
             node_id: PooledDraw(
@@ -473,7 +473,7 @@ class RackStateCache:
             for node_id, (_, state, at) in self._rack_peers.items()
         }
 
-    def _relays_pooled_draws(self) -> bool:
+    def relays_pooled_draws(self) -> bool:
         """Whether other racks learn this node's pooled draw. An unsupported peer may omit it."""
         return not self._remote or not any(
             self._is_unsupported(node_id)
@@ -514,7 +514,7 @@ class RackStateCache:
         return {
             node_id: RackNode(name=name, state=state, age_seconds=max(0.0, now - at))
             for node_id, (name, state, at) in self._rack_peers.items()
-            if node_id not in self._departed
+            if node_id not in self.departed
         }
 
     def clear(self) -> None:
@@ -548,7 +548,7 @@ def nodes_of(config: DomainConfig) -> tuple[NodeId, ...]:
 
 def floor_of(configs: Iterable[DomainConfig], own_id: NodeId) -> int | None:
     """Return this node's floor. With several domains, the lowest is the safe choice."""
-    floors = (config._node_floor_watts(own_id) for config in configs)
+    floors = (config.node_floor_watts(own_id) for config in configs)
     return min((watts for watts in floors if watts is not None), default=None)
 
 

@@ -26,7 +26,7 @@ _SECONDS_MAX = 1e10
 _reader = partial(csv.reader, skipinitialspace=True)
 
 
-class _AmbiguousDate(BadValue):
+class AmbiguousDate(BadValue):
     """A date can be read with the day or the month first."""
 
 
@@ -57,7 +57,7 @@ def parse_cell_time(text: str) -> int:
         if day > 12 or day == month:
             text = f"{found[3]}-{month}-{day}{text[found.end() :]}"
     if re.match(r"\d\d?[/-]\d\d?[/-]\d\d", text):
-        raise _AmbiguousDate(
+        raise AmbiguousDate(
             "is ambiguous (day or month first); export times as 2026-11-30 12:00:00"
         )
     iso = _DAY_FIRST.sub(r"\3-\2-\1", text.removesuffix(" UTC"))

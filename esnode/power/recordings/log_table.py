@@ -29,7 +29,7 @@ from typing import NamedTuple, NoReturn
 from esnode.base.inputs.errors import BadDocument, BadValue, shortened, shortened_list
 from esnode.power.recordings import RecordingError, metrics
 from esnode.power.recordings import log_columns as columns
-from esnode.power.recordings.csv_cells import _AmbiguousDate, parse_cell_time, parse_cell_watts
+from esnode.power.recordings.csv_cells import AmbiguousDate, parse_cell_time, parse_cell_watts
 from esnode.power.recordings.labels import normalized
 from esnode.power.recordings.late_keys import late_keys
 from esnode.power.recordings.left_out import (
@@ -488,7 +488,7 @@ class LogTable:
                 try:
                     at_ms = self._time(text, latest_ms.get(node))
                 except BadDocument as error:
-                    if isinstance(error.__cause__, _AmbiguousDate):  # whole days would be lost
+                    if isinstance(error.__cause__, AmbiguousDate):  # whole days would be lost
                         raise
                     self._skip(error)
                     continue

@@ -32,14 +32,14 @@ from esnode.power.forecast.calibration import OtherDraw, other_draw
 from esnode.power.forecast.demand import (
     BUSY_RATIO,
     GpuSample,
-    _fit_settled_meter,
+    fit_settled_meter,
     is_too_short_to_fit,
     typical_meter,
 )
 from esnode.power.forecast.model import DemandStep, GpuDemand, MeterLine, NodeDemand
 from esnode.power.forecast.sampling import choose_instants, nearest, resample
 from esnode.power.forecast.track import NodeTracks, RackDraw, rack_draw
-from esnode.power.measure.compliance import _floor_share_watts
+from esnode.power.measure.compliance import floor_share_watts
 from esnode.power.measure.reserve import default_reserve_watts
 from esnode.power.measure.uncapped_bound import EFFICIENCY, MODULE_CPU_WATTS_PER_GPU
 from esnode.power.recordings import RecordingError
@@ -309,7 +309,7 @@ class RecordedRack:
         if is_too_short_to_fit(pairs):
             rest_watts = self._options.rest_watts or self._default_rest_watts(name)
             return MeterLine(rest_watts / self._efficiency_ratio, 1 / self._efficiency_ratio)
-        return _fit_settled_meter(pairs, sum(self._highest_watts(self._nodes[name])))
+        return fit_settled_meter(pairs, sum(self._highest_watts(self._nodes[name])))
 
     def _highest_watts(self, node: RecordedNode) -> list[int]:
         return [self._ranges[gpu.model].highest_watts for gpu in node.gpus.values()]
@@ -354,7 +354,7 @@ class RecordedRack:
         for gpu in self._nodes[name].gpus.values():
             model = find_model(gpu.model)
             lowest = self._ranges[gpu.model].lowest_watts
-            watts += _floor_share_watts(lowest, model.idle_watts if model else 0)
+            watts += floor_share_watts(lowest, model.idle_watts if model else 0)
         return self._inlet_watts(name, watts)
 
     def _unthrottled_watts(self, name: str) -> float:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from cluster.power.effects import PowerView
 
 
-class _Accounts(NamedTuple):
+class Accounts(NamedTuple):
     """The fields of a `PowerStatus` that `spare_watts` needs at every tick."""
 
     rows: Mapping[tuple[PowerDomainId, NodeId], RowFact]
@@ -44,7 +44,7 @@ def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
     return max(0, sum(surplus_by_node)) if surplus_by_node else None
 
 
-def live_reports(status: PowerStatus | _Accounts, domain: PowerDomainId) -> list[AccountReport]:
+def live_reports(status: PowerStatus | Accounts, domain: PowerDomainId) -> list[AccountReport]:
     """Return the reports of a power domain's reachable nodes."""
     return [
         fact.row
@@ -53,7 +53,7 @@ def live_reports(status: PowerStatus | _Accounts, domain: PowerDomainId) -> list
     ]
 
 
-def spare_watts(status: PowerStatus | _Accounts) -> int:
+def spare_watts(status: PowerStatus | Accounts) -> int:
     """Return the power above the lowest limits that a new job on this node can count on.
 
     This is what the node can obtain by trading in the tightest of its domains. A node with a

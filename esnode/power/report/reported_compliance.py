@@ -10,8 +10,8 @@ one.
 from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.power.confirmed import highest_budget_watts
 from cluster.power.ledger.domain_config import DomainConfig
-from cluster.power.limit_enforcer import _EARLY_SECONDS, LimitCompliance
-from cluster.power.limit_schedule import _cap_levels, current_window
+from cluster.power.limit_enforcer import EARLY_SECONDS, LimitCompliance
+from cluster.power.limit_schedule import cap_levels, current_window
 from cluster.power.rebalancing import holdings
 from cluster.power.rows import AccountReport
 from cluster.power.units import SHARES_TOTAL, watts_of
@@ -43,7 +43,7 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
     still use.
     """
     now = status.unix_seconds
-    by_id = _cap_levels(status.limits, config.budget_watts, now, now)
+    by_id = cap_levels(status.limits, config.budget_watts, now, now)
     active = (rack_limit.limit for rack_limit in status.limits if rack_limit.limit.id in by_id)
     limit = min(active, key=lambda candidate: by_id[candidate.id], default=None)
     if limit is None or (window := current_window(limit, now)) is None:
@@ -53,7 +53,7 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
 
     # Only a report made after `since` can confirm the limit.
     since = max(
-        limit.written_unix_seconds + 1, window.start - limit.terms.ramp_seconds - _EARLY_SECONDS
+        limit.written_unix_seconds + 1, window.start - limit.terms.ramp_seconds - EARLY_SECONDS
     )
     rows = []
     unconfirmed = set()

@@ -268,7 +268,7 @@ class PowerStatus:
         views = () if self.view is None else self.view.ledgers
         return next((view for view in views if view.domain_id == domain_id), None)
 
-    def _share_cap_watts(self, ledger: "LedgerView") -> int | None:
+    def share_cap_watts(self, ledger: "LedgerView") -> int | None:
         """Return the cap that this node's shares of one domain are worth."""
         config = self.domain_configs.get(ledger.domain_id)
         portion = WHOLE if config is None else config.portions.of(self.node_id)

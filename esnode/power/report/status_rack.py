@@ -179,7 +179,7 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
         "epoch": None if epoch is None else list(epoch),
         "closing": _describe_closing(status, config, ledger),
         "caps_watts": caps_watts,
-        "total_draw": _draw_of(status, config),
+        "total_draw": draw_of(status, config),
         "draw_watts": draw_watts,
         "metered_watts": whole(metered_watts(status, config)),
         "draw_known_count": sum(slot["draw_watts"] is not None for slot in slots),
@@ -280,7 +280,7 @@ def _rack_work(status: PowerStatus, config: DomainConfig) -> VerdictWork:
     return work_of_nodes([*nodes, *silent_nodes])
 
 
-def _draw_of(status: PowerStatus, config: DomainConfig) -> DomainDraw:
+def draw_of(status: PowerStatus, config: DomainConfig) -> DomainDraw:
     """Return a domain's draw. `status` must be scoped to that domain."""
     reports = status.peer_reports
     is_own_rack = config.domain_id == rack_domain_id(status.rack)

@@ -40,7 +40,7 @@ from cluster.power.ledger.nesting import fixed_racks, nested_slot_name
 from cluster.power.units import WATTS_MAX, PowerDomainId
 from esnode.base.inputs.errors import first_errors
 from esnode.model.releases import is_unsupported
-from esnode.power.budgets.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
+from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError, raise_if_any
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.layout_changes import floor_for, slot_name
 from esnode.power.budgets.nested_domains import check_any_member, check_domain_name, slots_by_rack
@@ -166,18 +166,18 @@ def compare_site(
     changes: list[SiteChange] = []
     warnings = list[str]()
     errors = list[str]()
-    too_low: _FloorsDoNotFit | None = None
+    too_low: FloorsDoNotFit | None = None
     for domain in site.values():
         try:
             changes += _domain_changes(domain, site, state, warnings)
             changes += _fallback_change(domain, state, warnings, prune=prune)
         except PowerCommandError as error:
             errors += map(domain.problem, error.lines)
-            if too_low is None and isinstance(error, _FloorsDoNotFit):
+            if too_low is None and isinstance(error, FloorsDoNotFit):
                 too_low = error
     errors += _late_cut_errors(changes, site, state)
     if too_low:
-        raise _FloorsDoNotFit(*first_errors(errors), node_ids=too_low.node_ids)
+        raise FloorsDoNotFit(*first_errors(errors), node_ids=too_low.node_ids)
     raise_if_any(first_errors(errors))
 
     changes = _postpone_fixed_raises(changes, state)
@@ -231,7 +231,7 @@ def _unlisted_changes(
         warnings.append(f"{name_in_file(domain_id)} is not in the file, and stays as it is{advice}")
 
 
-def _new_floors(
+def new_floors(
     watts: int | None, layout: Layout, machines: Sequence[InventoryNode], budget_watts: int
 ) -> list[tuple[str, int]]:
     """Return the slots whose floor differs, reductions first, if all of them can change."""
@@ -275,7 +275,7 @@ def _domain_changes(
         yield from _division_change(domain, site, state.divided.get(domain.domain_id))
         return
     if wanted.watts < layout.lowest_budget_watts:
-        raise _FloorsDoNotFit(
+        raise FloorsDoNotFit(
             f"{watts_text(wanted.watts)} cannot hold its floors, static loads and margin; it needs "
             f"at least {watts_text(layout.lowest_budget_watts)}",
             node_ids=(slot.node_id for slot in layout.slots if not slot.is_static),
@@ -288,7 +288,7 @@ def _domain_changes(
     budget_watts = allowed.watts
     if config and is_active:
         budget_watts = min(budget_watts, config.budget_watts)
-    for load in _new_floors(domain.floor_watts, layout, state.machines, budget_watts):
+    for load in new_floors(domain.floor_watts, layout, state.machines, budget_watts):
         yield replace(change, action=Action.FLOOR, load=load)
     for load in _new_static_watts(domain, config, warnings):
         yield replace(change, action=Action.STATIC_LOAD, load=load)

@@ -117,7 +117,8 @@ class SiteDomain:
         return self.peak_watts or self.budget_watts
 
     @property
-    def _second_feed(self) -> SecondFeed | None:
+    def second_feed(self) -> SecondFeed | None:
+        """The second feed that the domain's fallback describes, if any."""
         return second_feed_of(self.domain_id, self.fallback, self.budget_watts, self.peak_watts)
 
     def problem(self, text: str) -> str:

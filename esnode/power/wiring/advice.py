@@ -34,7 +34,7 @@ def check_fits(site: PlannedSite, owner: str, plan: CircuitPlan, budget_watts: i
         remedy += ". If the racks' PDUs hang on separate busways, state `pdus` for the busway"
     else:
         remedy = _rack_remedy(site.rack_of(owner).wiring, circuit, loads) or remedy
-        cause = _absent_names(site.loads(owner))
+        cause = absent_names(site.loads(owner))
     worst = max(plan.wanted.portions.values()).ratio
     raise PowerCommandError(
         f"{cause}{circuit.label} of {owner} has {watts_text(budget_watts)}, but "
@@ -44,7 +44,7 @@ def check_fits(site: PlannedSite, owner: str, plan: CircuitPlan, budget_watts: i
     )
 
 
-def _absent_names(loads: Sequence[Load]) -> str:
+def absent_names(loads: Sequence[Load]) -> str:
     """Name the listed loads that the rack lacks, which are often typing errors."""
     present = [name for load in loads if not load.is_absent for name in load.names]
     absent = [

@@ -71,7 +71,7 @@ class Busway:
         parts = dict.fromkeys((*LINES, *PAIRS), 0)
         for pdu in _supplied_pdus(self.pdus, line.feed, wiring):
             portions = phase_portions(wiring, pdu, load)
-            if portions is None or not (phases := _connected_phases(wiring)):
+            if portions is None or not (phases := connected_phases(wiring)):
                 return THIRD
             for phase, portion in zip(phases, portions, strict=True):
                 parts[phase] = min(WHOLE.parts, parts[phase] + portion.parts)
@@ -90,7 +90,7 @@ class Busway:
         if not self.lines:
             return True
         is_assumed = self.is_rotation_needed and not (wiring.lines or _is_balanced(wiring))
-        return bool(_connected_phases(wiring)) and not is_assumed
+        return bool(connected_phases(wiring)) and not is_assumed
 
 
 def busway_of(
@@ -107,9 +107,9 @@ def busway_of(
     rating = busway_rating(wiring)
     if wiring.breaker is None or rating is None:
         return None
-    uneven = [rack for rack in racks.values() if _connected_phases(rack) and not _is_balanced(rack)]
+    uneven = [rack for rack in racks.values() if connected_phases(rack) and not _is_balanced(rack)]
     # Pairs are exact for racks that use only pairs. With others, each line needs its own bound.
-    is_delta = bool(uneven) and all(_connected_phases(rack)[0] in PAIRS for rack in uneven)
+    is_delta = bool(uneven) and all(connected_phases(rack)[0] in PAIRS for rack in uneven)
     feeds = wiring.pdus or ("",)
     breaker = derated(wiring.breaker, racks.values())
     if breaker.phases == 1:  # no line has a budget of its own, so the total must bound the current
@@ -157,7 +157,7 @@ def _is_balanced(wiring: Wiring) -> bool:
     )
 
 
-def _connected_phases(wiring: Wiring) -> tuple[str, ...]:
+def connected_phases(wiring: Wiring) -> tuple[str, ...]:
     """Return the busway's phase for each of a rack's `phase_names`; empty if they are unknown.
 
     Unless the rack states its lines, they are assumed to have the same names.

@@ -12,7 +12,7 @@ from itertools import count
 from cluster.power.ledger.commands import NAME_CHARACTERS_MAX
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.units import PowerDomainId
-from esnode.power.wiring.ids import _abbreviated, busway_tag, is_circuit_domain, rack_tag
+from esnode.power.wiring.ids import abbreviated, busway_tag, is_circuit_domain, rack_tag
 from esnode.power.wiring.model import Circuit, CircuitKind
 
 Configs = Mapping[PowerDomainId, DomainConfig]
@@ -23,7 +23,7 @@ def slot_name_of(load: str) -> str:
 
     A slash or a colon would make the slot stand for a whole rack (`cluster.power.ledger.nesting`).
     """
-    return _abbreviated(load.replace("/", "-").replace(":", "-"), NAME_CHARACTERS_MAX)
+    return abbreviated(load.replace("/", "-").replace(":", "-"), NAME_CHARACTERS_MAX)
 
 
 def _domain_ids(owner: str, circuit: Circuit) -> Iterator[PowerDomainId]:

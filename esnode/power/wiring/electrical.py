@@ -37,7 +37,7 @@ def phase_names(wiring: Wiring) -> tuple[str, ...]:
         return LINES[:1]
     if (stated := next(stated_phases(wiring), None)) is not None:
         return PAIRS if stated in PAIRS else LINES
-    return PAIRS if breaker is not None and breaker._line_volts <= _PAIR_VOLTS_MAX else LINES
+    return PAIRS if breaker is not None and breaker.line_volts <= _PAIR_VOLTS_MAX else LINES
 
 
 def stated_phases(wiring: Wiring) -> Iterator[str]:
@@ -65,7 +65,7 @@ def bank_breaker(wiring: Wiring) -> Breaker | None:
         return None
     volts = feed.volts
     if feed.phases == 3:
-        volts = feed._line_volts if phase_names(wiring) == PAIRS else feed._neutral_volts
+        volts = feed.line_volts if phase_names(wiring) == PAIRS else feed.neutral_volts
     return replace(feed, amps=wiring.banks.amps, volts=volts, phases=1)
 
 

@@ -15,7 +15,7 @@ def is_exposed_to_lost_pdu(wiring: Wiring, cords: Cords | None) -> bool:
 
 def probable_rack_mistakes(wiring: Wiring, equipment: Collection[str]) -> Iterator[str]:
     """Yield the probable mistakes of a rack. `equipment` names its loads that are no servers."""
-    if wiring.breaker is not None and (warning := wiring.breaker._voltage_warning):
+    if wiring.breaker is not None and (warning := wiring.breaker.voltage_warning):
         yield warning
     if wiring.cords is None:
         return
@@ -30,5 +30,5 @@ def probable_rack_mistakes(wiring: Wiring, equipment: Collection[str]) -> Iterat
 
 def probable_busway_mistakes(busway: Busway) -> Iterator[str]:
     """Yield the probable mistakes in a busway's breaker."""
-    if warning := busway.breaker._voltage_warning:
+    if warning := busway.breaker.voltage_warning:
         yield warning

@@ -20,7 +20,7 @@ _CIRCUIT_ID = re.compile(
 _LINE_ID = re.compile(r"line:([a-z0-9-]+)(?:\.[a-z0-9-]+)?\.l[123](?:-l[123])?(?:\.\d+)?")
 
 
-def _abbreviated(name: str, characters_max: int) -> str:
+def abbreviated(name: str, characters_max: int) -> str:
     """Keep the end of a long name, where names usually differ, and a hash of the whole."""
     if len(name) <= characters_max:
         return name
@@ -31,7 +31,7 @@ def _abbreviated(name: str, characters_max: int) -> str:
 
 def rack_tag(rack: str) -> str:
     """Return the part of a circuit's ID that stands for its rack."""
-    return _abbreviated(rack, _RACK_CHARACTERS_MAX)
+    return abbreviated(rack, _RACK_CHARACTERS_MAX)
 
 
 def rack_tag_in(domain_id: str) -> str:

@@ -34,7 +34,7 @@ from cluster.identity.limit_records import (
     encode_limit_command,
 )
 from cluster.identity.log_history import CLUSTER, encode_merges, log_position, merged_heads
-from cluster.identity.operator_log import OperatorLog, _extend_log, read_log
+from cluster.identity.operator_log import OperatorLog, extend_log, read_log
 from cluster.identity.operator_records import (
     CertificateRevoked,
     OperatorAdded,
@@ -116,7 +116,7 @@ def verify_log(
         log = _verify_more(known, signed, authority)
         signed = known.signed + signed
     else:
-        log = _verify(signed, authority)
+        log = verified_log_of(signed, authority)
     return VerifiedLog(
         signed=signed,
         log=log,
@@ -366,11 +366,11 @@ def _check_accepted(
 def _verify_more(
     known: VerifiedLog, new: Sequence[SignedRecord], authority: "TrustedAuthority"
 ) -> OperatorLog:
-    extended = _extend_log(known.log, new, authority, Ed25519Verifier()) if new else known.log
-    return extended or _verify((*known.signed, *new), authority)
+    extended = extend_log(known.log, new, authority, Ed25519Verifier()) if new else known.log
+    return extended or verified_log_of((*known.signed, *new), authority)
 
 
-def _verify(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> OperatorLog:
+def verified_log_of(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> OperatorLog:
     """Verify a whole log with as few signature checks as possible.
 
     Each record contains the hash of its predecessor. So a key's last signature on a branch also

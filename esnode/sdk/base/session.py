@@ -148,18 +148,18 @@ class Session:
 
         If each of `racks` is the name of a rack, the nodes of other racks may be missing.
         """
-        from esnode.client import _problems_query
+        from esnode.client import problems_query
 
-        document = self._read_status(_problems_query(*racks) if racks else None)
+        document = self._read_status(problems_query(*racks) if racks else None)
         if "summarized_racks" in document and {*racks} - {rack["id"] for rack in document["racks"]}:
             return self.status()
         return document
 
     def brief_status(self, racks: Collection[str]) -> ClusterStatus:
         """Like `status`, but a rack with an all-clear is read only if it is one of a few named."""
-        from esnode.client import _problems_query
+        from esnode.client import problems_query
 
-        return self._read_status(_problems_query(*racks) or _problems_query())
+        return self._read_status(problems_query(*racks) or problems_query())
 
     def _read_status(self, query: "Query | None") -> ClusterStatus:
         from esnode.client.routes import fetch

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 
 from cluster.power.domain_ids import domain_argument
-from esnode.client import AgentEndpoint, _problems_query
+from esnode.client import AgentEndpoint, problems_query
 from esnode.client.routes import fetch
 from esnode.model.documents.cluster import ClusterStatus
 from esnode.model.documents.rack_power import PowerDocument
@@ -77,7 +77,7 @@ class Watch:
         """Return the document that shows a goal's progress, preferring the agent's own."""
         if isinstance(goal, ClusterGoal):
             racks = () if isinstance(goal, SiteGoal) else goal.racks
-            query = None if racks is None else _problems_query(*racks)
+            query = None if racks is None else problems_query(*racks)
             return fetch(self._endpoint, CLUSTER_STATUS, query=query)
 
         # `read("")` returns the local agent's power document, and `read(name)` that of a domain.

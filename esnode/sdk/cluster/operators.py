@@ -15,7 +15,7 @@ from cluster.base.ids import NodeName, parse_node_name, parse_rack
 from cluster.base.structs import replace
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.enrolment import AuthorityKeys, OperatorKeys, add_operator
-from cluster.identity.extensions import _RACKS_BYTES_MAX
+from cluster.identity.extensions import RACKS_BYTES_MAX
 from cluster.identity.keyring import write_certificates_pem
 from cluster.identity.limit_records import TemporaryLimit, limit_id
 from cluster.identity.operator_records import CertificateRevoked, OperatorAdded
@@ -176,10 +176,10 @@ def parse_permissions(
     names = sorted({parse_rack(name) for name in expand_names(racks)})
     if names and role == OperatorRole.ADMIN:
         raise InvalidRequest("--rack needs --role curtail or --role operator")
-    if (size := len(",".join(names))) > _RACKS_BYTES_MAX:
+    if (size := len(",".join(names))) > RACKS_BYTES_MAX:
         raise InvalidRequest(
             f"the names of {len(names)} racks have {size:,} characters, and a key holds at most "
-            f"{_RACKS_BYTES_MAX:,}; {alternative}"
+            f"{RACKS_BYTES_MAX:,}; {alternative}"
         )
     return Permissions(role=OperatorRole(role), racks=tuple(names))
 

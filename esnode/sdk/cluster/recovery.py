@@ -144,7 +144,7 @@ class RecoveryPlan(Plan):
         steps = [step for steps in self.power.values() for step in steps]
         errors = recover_power(run, steps, self.evidence, seconds)
         _remove_nodes(run, dead, self.context)
-        _wait_for_jobs(run.session, jobs, seconds)
+        wait_for_jobs(run.session, jobs, seconds)
         if not errors:
             wait_for_replacements(run, steps)
         run.document = document | {"power_errors": errors}
@@ -471,7 +471,7 @@ def _remove_nodes(run: Run, dead: Sequence[KnownNode], context: PowerContext) ->
         run.append(f"remove {node.id}", removal, is_last=node is dead[-1])
 
 
-def _wait_for_jobs(session: Session, jobs: list[RecoveredJob], seconds: float) -> None:
+def wait_for_jobs(session: Session, jobs: list[RecoveredJob], seconds: float) -> None:
     """Wait until a responding node lists each reassigned job, and record its state."""
     deadline = monotonic_seconds() + seconds
     while pending := {job["id"]: job for job in jobs if job["to_node"] and not job["is_recovered"]}:

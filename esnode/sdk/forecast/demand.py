@@ -35,8 +35,8 @@ from esnode.power.forecast.calibration import OtherDraw, other_draw
 from esnode.power.forecast.demand import (
     BUSY_RATIO,
     GpuSample,
-    _fit_settled_meter,
     fit_meter,
+    fit_settled_meter,
     is_too_short_to_fit,
 )
 from esnode.power.forecast.model import DemandStep, GpuDemand, MeterLine, NodeDemand
@@ -160,11 +160,11 @@ class _Gpu(NamedTuple):
 
 
 @dataclass(slots=True, kw_only=True)
-class _Node:
+class Node:
     """What has been read from one node so far.
 
-    `_read_present` fills in the present state. `_choose_record` then selects the `route` of its
-    history, and `_read_windows` reads the `recording`. `_reading` makes the result of them.
+    `read_present` fills in the present state. `_choose_record` then selects the `route` of its
+    history, and `_read_windows` reads the `recording`. `reading_of_node` makes the result of them.
     """
 
     machine: InventoryNode
@@ -193,10 +193,12 @@ class _Node:
 
     @property
     def has_unknown_draw(self) -> bool:
+        """Whether the draw of any GPU is unknown."""
         return any(gpu.status["draw_watts"] is None for gpu in self.gpus)
 
     @property
     def highest_gpu_watts(self) -> int:
+        """The sum of the GPUs' maximum limits."""
         return sum(gpu.status["maximum_watts"] for gpu in self.gpus)
 
     @property
@@ -231,10 +233,10 @@ def read_demand(
     that a limit hid counts at its upper end, and `least_steps` has the lower end.
     """
     nodes = [
-        _Node(machine=machine, get=NodeReader(endpoint, socket, machine)) for machine in machines
+        Node(machine=machine, get=NodeReader(endpoint, socket, machine)) for machine in machines
     ]
     with ThreadPoolExecutor(_THREADS) as pool:
-        list(pool.map(_read_present, nodes))
+        list(pool.map(read_present, nodes))
         readable = [node for node in nodes if node.gpus]
         if period_ms is not None:
             covered = pool.map(lambda node: _choose_record(node, *period_ms), readable)
@@ -246,7 +248,9 @@ def read_demand(
             recorders = [node for node in readable if times[id(node)]]
             list(pool.map(lambda node: _read_windows(node, windows, period_ms[1]), recorders))
     instants = choose_instants(node.recording for node in nodes) or [0]
-    return {node.machine.node_id: _reading(node, instants, as_range=as_range) for node in nodes}
+    return {
+        node.machine.node_id: reading_of_node(node, instants, as_range=as_range) for node in nodes
+    }
 
 
 def read_present_load(
@@ -258,15 +262,15 @@ def read_present_load(
     preview must not take long.
     """
     nodes = [
-        _Node(machine=machine, get=NodeReader(endpoint, socket, machine)) for machine in machines
+        Node(machine=machine, get=NodeReader(endpoint, socket, machine)) for machine in machines
     ]
     with ThreadPoolExecutor(_THREADS) as pool:
-        list(pool.map(_read_present, nodes))
+        list(pool.map(read_present, nodes))
         if len(nodes) <= _RECENT_NODES_MAX:
             list(pool.map(_read_recent, (node for node in nodes if node.gpus)))
     count = max((len(work) for node in nodes for work in node.work.values()), default=1)
     instants = range(0, count * STEP_MS, STEP_MS)
-    return {node.machine.node_id: _reading(node, instants) for node in nodes}
+    return {node.machine.node_id: reading_of_node(node, instants) for node in nodes}
 
 
 def known_demands(readings: Mapping[NodeId, NodeReading]) -> dict[NodeId, NodeDemand]:
@@ -350,7 +354,7 @@ def node_reader(
     return get
 
 
-def _read_present(node: _Node) -> None:
+def read_present(node: Node) -> None:
     """Fill in a node's present power range and GPUs, or else its `error`."""
     try:
         power = node.get(NODE_POWER)
@@ -393,7 +397,7 @@ def _gpu_of(device: DeviceStatus, *, may_raise: bool) -> _Gpu | None:
 
 
 def _history(
-    node: _Node, metric: str, from_ms: int, to_ms: int, points: int = 0
+    node: Node, metric: str, from_ms: int, to_ms: int, points: int = 0
 ) -> list[HistorySeries]:
     query: Query = {"metric": metric, "from": from_ms, "to": to_ms, "points": points}
     try:
@@ -405,7 +409,7 @@ def _history(
     return document["series"]
 
 
-def _choose_record(node: _Node, from_ms: int, to_ms: int) -> list[int]:
+def _choose_record(node: Node, from_ms: int, to_ms: int) -> list[int]:
     """Select the demand record unless the history covers as much, and return its times."""
     # A request that fails replaces the node's `history_error`.
     default_error = node.history_error
@@ -427,7 +431,7 @@ def _span_ms(times: Sequence[int]) -> int:
     return max(times) - min(times)
 
 
-def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
+def _recorded_times(node: Node, from_ms: int, to_ms: int) -> list[int]:
     """Return times at which the node was recording.
 
     A query returns at most 2,000 points, which is coarse for a long period. So each of three passes
@@ -447,7 +451,7 @@ def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
     return times
 
 
-def _read_recent(node: _Node) -> None:
+def _read_recent(node: Node) -> None:
     """Fill in the samples of each GPU's present work, from either record."""
     now_ms = int(1000 * unix_seconds())
     for route in (DEMAND, HISTORY):
@@ -463,7 +467,7 @@ def _read_recent(node: _Node) -> None:
 
 
 def _read_windows(
-    node: _Node, windows: Sequence[int], to_ms: int, window_ms: int = WINDOW_MS
+    node: Node, windows: Sequence[int], to_ms: int, window_ms: int = WINDOW_MS
 ) -> None:
     """Fill in a node's recorded samples for these windows. If a request fails, none are kept."""
     # The points by metric and GPU, and the job by GPU and time. A node's own series has no UUID.
@@ -477,7 +481,7 @@ def _read_windows(
                 if series["name"] == JOB:
                     jobs |= {(uuid, time_ms): f"{job:.0f}" for time_ms, job in series["points"]}
                 elif series["name"] == _JOB_INFO:
-                    job = _job_key(node.machine, series["labels"])
+                    job = job_key(node.machine, series["labels"])
                     jobs |= {(uuid, time_ms): job for time_ms, _ in series["points"]}
         node.metered = values.get((NODE_DRAW, ""), {})
         for gpu in node.gpus:
@@ -496,12 +500,13 @@ def _read_windows(
             }
 
 
-def _job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
+def job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
+    """Return the checksum by which the node's gossip names a job; empty without a job."""
     parts = (labels.get(name, "") for name in ("kind", "job_id", "pod"))
     return str(job_checksum(machine.name, *parts) or "")
 
 
-def _meter_line(node: _Node) -> MeterLine | None:
+def meter_line(node: Node) -> MeterLine | None:
     """Return the node's whole draw as a line over its GPUs' draw; None without a meter."""
     if node.machine.draw_watts is None or not node.machine.has_meter or node.has_unknown_draw:
         return None
@@ -526,11 +531,11 @@ def _meter_line(node: _Node) -> MeterLine | None:
         return fit_meter([gpu_watts], [present_watts])
 
     # An estimate of a long period fits the recorded (GPU draw, node draw) pairs.
-    return _fit_settled_meter(pairs, node.highest_gpu_watts)
+    return fit_settled_meter(pairs, node.highest_gpu_watts)
 
 
 def _gpu_demand(
-    node: _Node, gpu: _Gpu, highest: float, instants: Sequence[int], unknown_ratio: float
+    node: Node, gpu: _Gpu, highest: float, instants: Sequence[int], unknown_ratio: float
 ) -> tuple[GpuDemand, int]:
     """Return a GPU's demand up to a limit, and how many of its samples were capped below that."""
     status = gpu.status
@@ -569,7 +574,7 @@ def _gpu_demand(
     return demand, sum(sample.is_capped(highest) for sample in samples)
 
 
-def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
+def _node_demand(node: Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
     """Narrow the node's range of caps as far as its GPUs' ranges are narrowed."""
     cap = node.power["cap"]
     lowest = node.lowest_watts
@@ -582,14 +587,14 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
         lowest_watts=lowest,
         highest_watts=lowest + part * (highest - lowest),
         gpus=tuple(gpus),
-        meter=_meter_line(node),
+        meter=meter_line(node),
         speed_curve=tuple((power, speed) for power, speed in cap.get("speed_curve", ())),
         unthrottled_watts=node.highest_watts if without_modules else inf,
         may_burst=not is_unsupported(node.machine.version),
     )
 
 
-def _reading(node: _Node, instants: Sequence[int], *, as_range: bool = False) -> NodeReading:
+def reading_of_node(node: Node, instants: Sequence[int], *, as_range: bool = False) -> NodeReading:
     """Convert what was read from a node into the model's input, at these instants."""
     if node.error:
         return NodeReading(name=node.machine.name, reason=node.error, document=node.document)

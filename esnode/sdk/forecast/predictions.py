@@ -27,7 +27,7 @@ from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.power.budgets.inventory import InventoryNode, read_machines
 from esnode.power.forecast.domain_part import Setting
 from esnode.power.forecast.forecast import Forecast, forecast
-from esnode.power.forecast.model import Prediction, _work_watts
+from esnode.power.forecast.model import Prediction, work_watts
 from esnode.power.forecast.rack import node_slots, thinned
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.sdk.forecast.capacity import (
@@ -197,7 +197,7 @@ def _work_seconds(reading: NodeReading) -> float:
         min(max(time_ms, first_ms), last_ms)
         for gpu in (reading.demand.gpus if reading.demand else ())
         for time_ms, step in zip(reading.instants_ms, gpu.steps, strict=False)
-        if _work_watts(gpu, step)
+        if work_watts(gpu, step)
     ]
     return (max(times) - min(times)) / 1000 if times else 0.0
 

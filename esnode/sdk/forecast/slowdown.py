@@ -9,7 +9,7 @@ from cluster.power.ledger.commands import GenesisCommand
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.layout import Layout
 from esnode.client import AgentEndpoint
-from esnode.power.budgets.floors import _is_floor_off, explain_floor, is_reserve_contradicted
+from esnode.power.budgets.floors import explain_floor, is_floor_off, is_reserve_contradicted
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.forecast.domain_part import Setting, rack_part
 from esnode.power.forecast.forecast import forecast
@@ -97,13 +97,13 @@ def floor_lines(
     kinds: defaultdict[tuple[object, ...], list[NodeId]] = defaultdict(list)
     for node_id, reading in sorted(readings.items(), key=lambda item: item[1].name):
         if parts := reading.floor_parts:
-            slot_watts = config._node_floor_watts(node_id) if config and node_id in slots else None
+            slot_watts = config.node_floor_watts(node_id) if config and node_id in slots else None
             is_reserve_low = is_reserve_contradicted(reading.document)
             is_oversized = (
                 slot_watts is not None
                 and not is_reserve_low
                 and slot_watts > parts["floor_watts"]
-                and _is_floor_off(parts["floor_watts"], slot_watts)
+                and is_floor_off(parts["floor_watts"], slot_watts)
             )
             if only_oversized and not is_oversized:
                 continue

@@ -18,10 +18,10 @@ from typing import Literal, NamedTuple
 from cluster.base.ids import NodeId
 from cluster.power.feeds import BREAKER_RATIO
 from esnode.power.forecast.calibration import freed_watts_max
-from esnode.power.forecast.demand import _SLOPE_MAX, _SLOPE_MIN
+from esnode.power.forecast.demand import SLOPE_MAX, SLOPE_MIN
 from esnode.power.forecast.domain_part import Setting
 from esnode.power.forecast.forecast import Forecast, forecast, gain_over
-from esnode.power.forecast.model import _work_watts
+from esnode.power.forecast.model import work_watts
 from esnode.power.forecast.outlook import with_lower_reserves
 from esnode.power.forecast.prediction_cache import PredictionCache
 from esnode.power.forecast.premises import lifted, with_meter_slope
@@ -219,7 +219,7 @@ def _peak_gain(peaked: Forecast, strict: Forecast, *, is_error_known: bool) -> S
         return gain and gain._replace(low_points=None, high_points=None)
     variants = (
         replace(peaked, demands=with_meter_slope(peaked.demands, slope))
-        for slope in (_SLOPE_MIN, _SLOPE_MAX)
+        for slope in (SLOPE_MIN, SLOPE_MAX)
     )
     gains = [gain, *filter(None, (_stated_gain(variant, strict) for variant in variants))]
     return gain._replace(
@@ -304,7 +304,7 @@ def _work_seconds(demands: Demands) -> float:
     """Return the longest time for which any GPU's work is recorded."""
     gpus = (gpu for node in demands.values() for gpu in node.gpus)
     return max(
-        (sum(step.seconds for step in gpu.steps if _work_watts(gpu, step)) for gpu in gpus),
+        (sum(step.seconds for step in gpu.steps if work_watts(gpu, step)) for gpu in gpus),
         default=0.0,
     )
 

@@ -23,7 +23,7 @@ from esnode.model.routes.jobs import (
     STOP_JOB,
     SUBMIT_JOB,
 )
-from esnode.model.uncoded_text import _rejects_field
+from esnode.model.uncoded_text import rejects_field
 from esnode.sdk.base.errors import (
     InvalidRequest,
     NotAllowed,
@@ -340,7 +340,7 @@ def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec) -> JobCheck | None:
 def _raise_if_agent_is_older(refused: AgentRefused, spec: JobSpec) -> None:
     """The spec is valid in this release, so only an older agent can find fault with a field."""
     key = newest_field(spec)
-    if key is not None and _rejects_field(refused.code, str(refused), key.path):
+    if key is not None and rejects_field(refused.code, str(refused), key.path):
         release = ".".join(map(str, (*key.since, 0)))
         raise AgentRefused(
             f"the agent needs an upgrade for this job's `{key.path}`, to {release} or later. If "

@@ -273,7 +273,7 @@ def plan_breaker(
     context = budget.context
     if isinstance(budget, DomainGrowthPlan):
         domain, setting = planned_setting(budget.budget)
-        setting = setting._replace(layout=budget._occupied_layout())
+        setting = setting._replace(layout=budget.occupied_layout())
     else:
         domain, setting = planned_setting(budget)
     domain_id = domain.domain_id

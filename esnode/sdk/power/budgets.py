@@ -23,7 +23,7 @@ from esnode.model.documents.rack_power import PowerDocument
 from esnode.power.budgets import budgets
 from esnode.power.budgets.budgets import BudgetPlan
 from esnode.power.budgets.cuts import cut_advice, within_cut
-from esnode.power.budgets.errors import PowerCommandError, _FloorsDoNotFit
+from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError
 from esnode.power.budgets.genesis import GenesisPlan, plan_genesis
 from esnode.power.budgets.genesis_file import RackSpec
 from esnode.power.budgets.inventory import InventoryNode, find_domain, read_domains
@@ -286,7 +286,7 @@ def explaining_floors(
     """Add the parts of the nodes' floors to the refusal of a budget that is too low."""
     try:
         yield
-    except _FloorsDoNotFit as error:
+    except FloorsDoNotFit as error:
         from esnode.sdk.forecast import demand, slowdown
 
         nodes = [node for node in context.machines if node.node_id in error.node_ids]

@@ -54,7 +54,8 @@ class DomainGrowthPlan(PlanWithFallback):
         layout = self.budget.config.layout
         return self.domain_id, layout.applying(self.effect.change) if self.effect else layout
 
-    def _occupied_layout(self) -> Layout:
+    def occupied_layout(self) -> Layout:
+        """Return the layout with only the slots that will have a node."""
         _, layout = self._domain()
         joining = {slot: machine.node_id for machine, slot in self.joins}
         slots = (

@@ -63,7 +63,7 @@ class PlanWithFallback(Plan):
     def _domain(self) -> tuple[PowerDomainId, Layout]:
         """Return the domain, and the slots that it will have."""
 
-    def _occupied_layout(self) -> Layout:
+    def occupied_layout(self) -> Layout:
         """Return the slots with the nodes that they will have after this plan."""
         domain_id, layout = self._domain()
         config = self.context.domain_configs.get(domain_id)
@@ -152,7 +152,7 @@ def with_fallback(
         notes = check_feeds(session, context, domain_id, racks, after, limit_watts)
     if not (before or after):
         return plan
-    occupied = plan._occupied_layout()
+    occupied = plan.occupied_layout()
     if after and after.watts < limit_watts:
         notes.append(absence_note(after, limit_watts, occupied, maxima_of(context.machines)))
     step = FallbackStep(domain_id, before, after, notes, occupied)

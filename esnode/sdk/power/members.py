@@ -188,7 +188,7 @@ def _plan_unlock(
 ) -> JoinPlan:
     """Plan the last step of an interrupted join. Its open claim blocks other changes of slots."""
     slot = next(slot.name for slot in config.slots if slot.node_id == machine.node_id)
-    epoch = memberships._epoch_of(config, _domain_state(session, context, config))
+    epoch = memberships.epoch_of(config, _domain_state(session, context, config))
     step = f"finish the interrupted join of {machine.name} to slot {slot} of {config.domain_id}"
     note = f"this will {step}"
     return JoinPlan(

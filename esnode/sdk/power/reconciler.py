@@ -26,7 +26,7 @@ from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import find_domain, read_domains
 from esnode.power.budgets.reserved_slots import next_slot_command, plan_first_budget
 from esnode.power.budgets.unsupported_agents import require_supported_agents
-from esnode.power.site.changes import Budget, _new_floors, budget_of, occupied_layout
+from esnode.power.site.changes import Budget, budget_of, new_floors, occupied_layout
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.wiring.record import wiring_of
 from esnode.power.wiring.table import StatedWiring
@@ -302,7 +302,7 @@ def _next_floor(
         return None
     layout = replace(occupied_layout(config), pending={})
     try:
-        floors = _new_floors(rack.floor_watts, layout, context.machines, config.budget_watts)
+        floors = new_floors(rack.floor_watts, layout, context.machines, config.budget_watts)
     except PowerCommandError as error:
         problems += error.lines
         return None

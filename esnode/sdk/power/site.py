@@ -29,7 +29,7 @@ from cluster.power.ledger.nesting import nested_slot_name
 from cluster.power.units import WATTS_MAX, PowerDomainId
 from esnode.base.inputs.errors import first_errors, shortened_list
 from esnode.power.budgets.budgets import oversized_notes
-from esnode.power.budgets.cuts import _fallback_ceiling, within_cut
+from esnode.power.budgets.cuts import fallback_ceiling, within_cut
 from esnode.power.budgets.errors import PowerCommandError, raise_if_any
 from esnode.power.budgets.fallback import absence_note, fallback_notes, maxima_of
 from esnode.power.budgets.nested_domains import domains_above, fixed_slot, racks_in
@@ -356,7 +356,7 @@ def plan_site(
         rack_layouts=_rack_layouts(session, context, site),
         within_cut=lambda config, budget: budget if undo_cuts else within_cuts(config, budget),
         is_cut=lambda config: within_cuts(config, _NO_BUDGET) != _NO_BUDGET,
-        fallback_ceiling=partial(_fallback_ceiling, log=context.log.log),
+        fallback_ceiling=partial(fallback_ceiling, log=context.log.log),
         undo_cuts=undo_cuts,
     )
 

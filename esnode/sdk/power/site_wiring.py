@@ -149,7 +149,7 @@ def plan_site_wiring(
             layout=layout,
             is_strict=is_strict,
             racks=table.racks,
-            second_feed=table._second_feed,
+            second_feed=table.second_feed,
         )
     # A busway that the file omits still counts the file's racks, unless it is pruned.
     signed = wirings_of(context.log.log)

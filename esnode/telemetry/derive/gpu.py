@@ -230,7 +230,7 @@ def total_draw_watts(reading: Reading, states: tuple[GpuState, ...], *, now: flo
     return sum(draws) if len(draws) == max(inventory.found_count, len(states)) else None
 
 
-def _estimated_draw_watts(
+def estimated_draw_watts(
     reading: Reading, states: tuple[GpuState, ...], *, now: float
 ) -> float | None:
     """Like `total_draw_watts`, but a card without a sensor does not void the measured ones."""

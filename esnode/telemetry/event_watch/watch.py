@@ -139,7 +139,7 @@ class EventWatch:
                 self._flights += self._recorder.end_all()
                 await self._persist()
 
-    def _use_state(self) -> None:
+    def use_state(self) -> None:
         """Restore and persist the events, after `run` began without a state directory."""
         self.restored = trio.Event()
         self._state_usable.set()

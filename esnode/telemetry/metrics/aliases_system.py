@@ -18,16 +18,14 @@ from esnode.model.readings.system import (
 from esnode.telemetry.metrics.alias_rows import Read, node_row
 from esnode.telemetry.metrics.model import Metric, Sample, Value, each, one
 from esnode.telemetry.metrics.system import (
-    _arp_entries,
-    _bond_links,
-    _bond_links_up,
-    _nfs_requests,
-    _thermal_zones,
-    _unit_states,
+    arp_entries,
     array_disks,
+    bond_links,
+    bond_links_up,
     core_throttles,
     named,
     named_6,
+    nfs_requests,
     of_arrays,
     of_links,
     of_network,
@@ -37,6 +35,8 @@ from esnode.telemetry.metrics.system import (
     of_watchdogs,
     one_of_system,
     package_throttles,
+    thermal_zones,
+    unit_states,
 )
 from esnode.telemetry.metrics.textfile import has_error, of_files
 
@@ -226,7 +226,7 @@ _SYSTEM = (
     node_row("schedstat_running_seconds_total", _queues(lambda q: q.running_seconds_total), group="system", labels=("cpu",)),
     node_row("schedstat_waiting_seconds_total", _queues(lambda q: q.waiting_seconds_total), "cpu_waiting_seconds_total", group="system", labels=("cpu",)),
     node_row("schedstat_timeslices_total", _queues(lambda q: q.timeslices_total), group="system", labels=("cpu",)),
-    node_row("thermal_zone_temp", of_system(_thermal_zones), "thermal_zone_celsius", group="system", labels=("zone", "type")),
+    node_row("thermal_zone_temp", of_system(thermal_zones), "thermal_zone_celsius", group="system", labels=("zone", "type")),
     node_row("disk_info", of_system(_disks), "disk_info", group="system", labels=_DISK_LABELS),
     node_row("md_disks", of_system(array_disks), "raid_disks", group="system", labels=("device", "state")),
     node_row("md_disks_required", of_arrays(lambda a: a.disks_required), "raid_disks_required", group="system", labels=("device",)),
@@ -248,9 +248,9 @@ _NETWORK = (
     node_row("network_carrier_down_changes_total", of_links(lambda i: i.carrier_downs_total), "network_carrier_losses_total", group="network", labels=("device",)),
     node_row("network_receive_nohandler_total", of_links(lambda i: i.unwanted_packets_total), "network_rx_unwanted_packets_total", group="network", labels=("device",)),
     node_row("network_transmit_queue_length", of_links(lambda i: i.queue_length_max), "network_queue_length_max", group="network", labels=("device",)),
-    node_row("arp_entries", of_network(_arp_entries), "arp_entries", group="network", labels=("device",)),
-    node_row("bonding_slaves", of_network(_bond_links), "bond_links", group="network", labels=("master",)),
-    node_row("bonding_active", of_network(_bond_links_up), "bond_links_up", group="network", labels=("master",)),
+    node_row("arp_entries", of_network(arp_entries), "arp_entries", group="network", labels=("device",)),
+    node_row("bonding_slaves", of_network(bond_links), "bond_links", group="network", labels=("master",)),
+    node_row("bonding_active", of_network(bond_links_up), "bond_links_up", group="network", labels=("master",)),
     node_row("udp_queues", of_network(_udp_queues), "udp_queues_bytes", group="network", labels=("queue", "ip")),
     *(node_row(f"sockstat_{name}", named(lambda n: n.sockets, name), group="network") for name in SOCKET_COUNTS),
     *(node_row(f"netstat_{name}", named_6(name), group="network", kind="untyped") for name in PROTOCOL_COUNTERS_6),
@@ -262,7 +262,7 @@ _NETWORK = (
     node_row("nfs_rpcs_total", of_nfs(lambda n: n.calls_total), "nfs_calls_total", group="network"),
     node_row("nfs_rpc_retransmissions_total", of_nfs(lambda n: n.retransmissions_total), "nfs_retransmissions_total", group="network"),
     node_row("nfs_rpc_authentication_refreshes_total", of_nfs(lambda n: n.authentication_refreshes_total), group="network"),
-    node_row("nfs_requests_total", of_network(_nfs_requests), "nfs_requests_total", group="network", labels=("proto", "method")),
+    node_row("nfs_requests_total", of_network(nfs_requests), "nfs_requests_total", group="network", labels=("proto", "method")),
 )  # fmt: skip
 
 NODE_SYSTEM: tuple[Metric, ...] = (
@@ -272,6 +272,6 @@ NODE_SYSTEM: tuple[Metric, ...] = (
     *_NETWORK,
     node_row("textfile_mtime_seconds", of_files(lambda f: f.modified_time_seconds), "textfile_modified_time_seconds", group="textfile", labels=("file",)),
     node_row("textfile_scrape_error", one(has_error), "textfile_served", group="textfile"),
-    node_row("systemd_units", of_units(_unit_states), "systemd_units", group="units", labels=("state",)),
+    node_row("systemd_units", of_units(unit_states), "systemd_units", group="units", labels=("state",)),
     node_row("systemd_unit_state", of_units(_failed_units), "systemd_failed_unit", group="units", labels=("name", "state", "type")),
 )  # fmt: skip

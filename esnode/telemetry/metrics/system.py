@@ -188,12 +188,14 @@ def _watchdogs(system: SystemReading) -> Iterator[Sample]:
         yield (watchdog.watchdog, watchdog.identity, watchdog.state), 1
 
 
-def _thermal_zones(system: SystemReading) -> Iterator[Sample]:
+def thermal_zones(system: SystemReading) -> Iterator[Sample]:
+    """Yield each thermal zone's temperature."""
     for zone in system.zones:
         yield (zone.zone, zone.kind), zone.temperature_celsius
 
 
-def _arp_entries(network: NetworkDetail) -> Iterator[Sample]:
+def arp_entries(network: NetworkDetail) -> Iterator[Sample]:
+    """Yield the size of each interface's ARP table."""
     for interface, count in network.neighbours:
         yield (interface,), count
 
@@ -205,12 +207,14 @@ def _link_identities(network: NetworkDetail) -> Iterator[Sample]:
         yield (link.interface, *labels), 1
 
 
-def _bond_links(network: NetworkDetail) -> Iterator[Sample]:
+def bond_links(network: NetworkDetail) -> Iterator[Sample]:
+    """Yield the number of links in each bond."""
     for bond in network.bonds:
         yield (bond.bond,), bond.links
 
 
-def _bond_links_up(network: NetworkDetail) -> Iterator[Sample]:
+def bond_links_up(network: NetworkDetail) -> Iterator[Sample]:
+    """Yield the number of links that are up in each bond."""
     for bond in network.bonds:
         yield (bond.bond,), bond.links_up
 
@@ -220,12 +224,14 @@ def _queue_drops(network: NetworkDetail) -> Iterator[Sample]:
         yield (interface, queue, counter), count
 
 
-def _nfs_requests(network: NetworkDetail) -> Iterator[Sample]:
+def nfs_requests(network: NetworkDetail) -> Iterator[Sample]:
+    """Yield the count of NFS requests by version and operation."""
     for version, operation, count in network.nfs.requests if network.nfs else ():
         yield (version, operation), count
 
 
-def _unit_states(units: UnitsReading) -> Iterator[Sample]:
+def unit_states(units: UnitsReading) -> Iterator[Sample]:
+    """Yield the number of systemd units in each state."""
     for state, count in units.states:
         yield (state,), count
 
@@ -263,7 +269,7 @@ SYSTEM: tuple[Metric, ...] = (
         ("watchdog_boot_status", "gauge", "Non-zero if the watchdog caused the last reboot.", of_watchdogs(lambda w: w.boot_status)),
         ("watchdog_timeout_seconds", "gauge", "Watchdog timeout.", of_watchdogs(lambda w: w.timeout_seconds)),
     ),
-    *_family("system", ("zone", "type"), ("thermal_zone_celsius", "gauge", "Temperatures of the firmware's thermal zones.", of_system(_thermal_zones))),
+    *_family("system", ("zone", "type"), ("thermal_zone_celsius", "gauge", "Temperatures of the firmware's thermal zones.", of_system(thermal_zones))),
 )  # fmt: skip
 
 NETWORK_DETAIL: tuple[Metric, ...] = (
@@ -273,13 +279,13 @@ NETWORK_DETAIL: tuple[Metric, ...] = (
         ("network_carrier_losses_total", "counter", "Carrier losses, caused by the cable, transceiver or link partner.", of_links(lambda i: i.carrier_downs_total)),
         ("network_rx_unwanted_packets_total", "counter", "Packets received that had no protocol handler.", of_links(lambda i: i.unwanted_packets_total)),
         ("network_queue_length_max", "gauge", "Transmit queue capacity in packets.", of_links(lambda i: i.queue_length_max)),
-        ("arp_entries", "gauge", "Neighbours in the ARP table.", of_network(_arp_entries)),
+        ("arp_entries", "gauge", "Neighbours in the ARP table.", of_network(arp_entries)),
     ),
     *_family("network", ("iface", "address", "duplex", "alias"), ("network_info", "info", "Identity of a network interface.", of_network(_link_identities))),
     *_family(
         "network", ("bond",),
-        ("bond_links", "gauge", "Configured links of the bond.", of_network(_bond_links)),
-        ("bond_links_up", "gauge", "Active links of the bond; it is degraded if any configured link is down.", of_network(_bond_links_up)),
+        ("bond_links", "gauge", "Configured links of the bond.", of_network(bond_links)),
+        ("bond_links_up", "gauge", "Active links of the bond; it is degraded if any configured link is down.", of_network(bond_links_up)),
     ),
     *_family("network", ("direction",), ("udp_queues_bytes", "gauge", "Bytes queued in all UDP sockets (direction: rx, tx).", of_network(_queues))),
     *_family("network", ("iface", "queue", "drop"), ("network_queue_drops_total", "counter", "Packets dropped per NIC queue, by driver counter name; queues without drops are omitted.", of_network(_queue_drops))),
@@ -294,12 +300,12 @@ NETWORK_DETAIL: tuple[Metric, ...] = (
         ("nfs_retransmissions_total", "counter", "Retransmitted NFS requests; indicates a slow server or network.", of_nfs(lambda n: n.retransmissions_total)),
     ),
     *_family("network", ("reason",), ("tracked_connections_lost_total", "counter", "Conntrack failures (reason: drop, early_drop, insert_failed, invalid).", each(_conntrack_failures))),
-    *_family("network", ("version", "operation"), ("nfs_requests_total", "counter", "Requests to NFS servers by operation.", of_network(_nfs_requests))),
+    *_family("network", ("version", "operation"), ("nfs_requests_total", "counter", "Requests to NFS servers by operation.", of_network(nfs_requests))),
 )  # fmt: skip
 
 HUGE = _family("memory", ("state",), ("memory_huge_pages", "gauge", "Huge pages of the default size (state: total, free, reserved, surplus).", each(_huge_pages)))  # fmt: skip
 
 UNITS = (
-    *_family("units", ("state",), ("systemd_units", "gauge", "Number of systemd units by state.", of_units(_unit_states))),
+    *_family("units", ("state",), ("systemd_units", "gauge", "Number of systemd units by state.", of_units(unit_states))),
     *_family("units", ("name",), ("systemd_failed_unit", "gauge", "1 for each failed systemd unit; absent if none has failed.", of_units(_failed_units))),
 )  # fmt: skip

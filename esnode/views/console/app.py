@@ -14,7 +14,7 @@ from textual.app import App, ComposeResult
 from textual.binding import Binding, BindingType
 
 from esnode.base.clock import monotonic_seconds
-from esnode.client import _problems_path
+from esnode.client import problems_path
 from esnode.views.console import chrome, theme
 from esnode.views.console.backend import Backend
 from esnode.views.console.intents import Expand, Intent, Route, RunCommand, SetSwitches
@@ -278,7 +278,7 @@ class Console(App[None]):
             self._open(screens[0])
         else:
             try:
-                query = CLUSTER._replace(path=_problems_path(name))
+                query = CLUSTER._replace(path=problems_path(name))
                 nodes = (await in_background(partial(self._backend.fetch, query)))["nodes"]
                 self._carry_out(open_node({node["name"]: node for node in nodes}[name]))
             except Exception:  # no such node, or no cluster

@@ -17,7 +17,7 @@ from typing import Any
 from urllib.parse import quote
 
 from esnode.base.clock import unix_seconds
-from esnode.client import AgentEndpoint, AgentRefused, _problems_path, request_document
+from esnode.client import AgentEndpoint, AgentRefused, problems_path, request_document
 from esnode.connection.sharing import shared_connection
 from esnode.model.documents.overview import NodeOverview
 from esnode.views.console.store import CLUSTER, JOB_LOG, MACHINE, STATUS, Document, Query
@@ -90,7 +90,7 @@ class Backend:
         timeout = STATUS_SECONDS if query == STATUS else QUERY_SECONDS
         request = partial(request_document, schema=query.schema, timeout_seconds=timeout)
         if query == CLUSTER and (opened := self.opened) is not None:
-            query = query._replace(path=_problems_path(*opened))
+            query = query._replace(path=problems_path(*opened))
         if query.window_seconds:
             start_ms = int(1000 * (unix_seconds() - query.window_seconds))
             query = query._replace(path=f"{query.path}&from={start_ms}")

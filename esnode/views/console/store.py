@@ -67,7 +67,7 @@ POLICY = Query.of(control_routes.POLICY_STATUS)
 EFFICIENCY = Query.of(control_routes.EFFICIENCY)
 EVENTS = Query.of(node_routes.GPU_EVENTS)
 CLUSTER = Query.of(cluster_routes.CLUSTER_STATUS)
-_CLUSTER_GPUS = Query.of(job_routes.CLUSTER_GPUS)
+CLUSTER_GPUS = Query.of(job_routes.CLUSTER_GPUS)
 CLUSTER_JOBS = Query.of(job_routes.CLUSTER_JOBS, query={"all": True})
 DISCONNECTED = "disconnected"
 """The error code of a query whose `ssh` or `kubectl` connection failed."""

@@ -29,7 +29,7 @@ from esnode.views.text.cluster_text import (
 )
 from esnode.views.text.free_gpus import is_partial_sum
 from esnode.views.text.measures import CELSIUS, NUMBER, PART, PERCENT, SECONDS, WATTS, Measure
-from esnode.views.text.power import _is_reserve_low
+from esnode.views.text.power import is_reserve_low
 from esnode.views.text.rows import RowT_contra
 from esnode.views.text.text import UNKNOWN
 from esnode.views.text.verdict import protection_text
@@ -117,7 +117,7 @@ def _quantity(
         write=lambda row, units: quantity(
             find(row, *path),
             lambda value: write(value) + (unit if units is Units.AUTO else ""),
-            is_last_known=_is_silent(row),
+            is_last_known=is_silent_row(row),
         ),
         read=read,
         is_right=True,
@@ -129,7 +129,9 @@ def _quantity(
 def _watts(name: str, *path: str, **options: Any) -> Column:
     def write(row: Row, units: Units) -> str:
         return quantity(
-            find(row, *path), lambda value: _watts_text(value, units), is_last_known=_is_silent(row)
+            find(row, *path),
+            lambda value: watts_text(value, units),
+            is_last_known=is_silent_row(row),
         )
 
     return Column(
@@ -142,7 +144,7 @@ def _watts(name: str, *path: str, **options: Any) -> Column:
     )
 
 
-def _watts_text(value: float, units: Units) -> str:
+def watts_text(value: float, units: Units) -> str:
     """Format watts as one word, so that scripts can split rows. A fixed unit is left out."""
     return watts(value, units) + ("W" if units is Units.AUTO else "")
 
@@ -182,7 +184,7 @@ def _usable_watts(name: str, **options: Any) -> Column[RackStatus]:
     column: Column[RackStatus] = _watts(name, "power", "usable_watts", **options)
 
     def write(row: RackStatus, units: Units) -> str:
-        is_bound = column.read(row) is not None and _is_reserve_low(row.get("verdict"))
+        is_bound = column.read(row) is not None and is_reserve_low(row.get("verdict"))
         return ("<=" if is_bound else "") + column.write(row, units)
 
     return replace(column, write=write)
@@ -201,7 +203,7 @@ def _slowdown(row: RackStatus) -> float | None:
     return 0.0 if verdict.get("is_work_complete") and not verdict["throttled_job_count"] else None
 
 
-def _is_silent(row: Row) -> bool:
+def is_silent_row(row: Row) -> bool:
     """Whether the node's values are only the last known ones. Racks go stale by age only."""
     return row.get("state") in UNREACHABLE_STATES
 
@@ -213,7 +215,7 @@ def _last_seen_text(row: MemberStatus) -> str:
 
 def _as_last_known(row: Row, text: str) -> str:
     """Append ``?`` to a value of an unresponsive node."""
-    return f"{text}?" if _is_silent(row) and UNKNOWN not in text else text
+    return f"{text}?" if is_silent_row(row) and UNKNOWN not in text else text
 
 
 def _score_text(value: object) -> str:

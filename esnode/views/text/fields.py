@@ -115,7 +115,7 @@ milliseconds = partial(numeric, write=partial(number, unit=" ms", digits=1), sca
 byte_size = partial(numeric, write=size)
 
 
-def _draw_column() -> Column[Any]:
+def draw_column() -> Column[Any]:
     """The column of a node's or domain's `draw_watts`, with the mark of an estimate."""
     plain: Column[Any] = watts("DRAW", "draw_watts")
     return replace(plain, write=lambda row, units: draw_mark(row) + plain.write(row, units))

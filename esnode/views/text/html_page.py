@@ -96,7 +96,7 @@ def table(header: Sequence[str], rows: Iterable[Sequence[str]], right: Sequence[
     return f"<table>{line('th', header)}{''.join(line('td', row) for row in rows)}</table>"
 
 
-def _speed_bars(speeds: Sequence[tuple[str, int]]) -> str:
+def speed_bars(speeds: Sequence[tuple[str, int]]) -> str:
     """Chart percentages, each with its figure. The bars of esnode stand out."""
     rows = []
     for name, percent in speeds:
@@ -116,18 +116,18 @@ def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
         return ""
     first = min(times)
     seconds = max(times) - min(times)
-    labels = _time_labels(first, seconds, _LABELS_COUNT)
+    labels = time_labels(first, seconds, _LABELS_COUNT)
     in_kilowatts = {
         name: (
             colour,
-            [(time, None if watts is None else watts / 1000) for time, watts in _stepped(points)],
+            [(time, None if watts is None else watts / 1000) for time, watts in stepped(points)],
         )
         for name, (colour, points) in series.items()
     }
     return line_chart(in_kilowatts, x_title="UTC", y_title="kW", x_labels=labels, show_dots=False)
 
 
-def _time_labels(
+def time_labels(
     first: float, seconds: float, count: float, zone: tzinfo = UTC
 ) -> list[dict[str, Any]]:
     """Return about `count` labels at round times of a period."""
@@ -154,7 +154,7 @@ def _time_labels(
     ]
 
 
-def _stepped(points: Points) -> Points:
+def stepped(points: Points) -> Points:
     """Hold each value until the next point, so that a change of a limit is no ramp."""
     steps = list(points[:1])
     for time, watts in points[1:]:

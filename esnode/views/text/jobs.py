@@ -35,7 +35,7 @@ def job_state(job: AnyJob) -> str:
     return str(job["state"])
 
 
-def _format_state(job: JobSummary, template: str) -> str:
+def format_state(job: JobSummary, template: str) -> str:
     """Fill `template` with a job's state and reason, unless one of them says it all."""
     state = job_state(job)
     reason = str(job["reason"] or state)
@@ -48,7 +48,7 @@ def _age_origin(job: AnyJob) -> object:
 
 
 def _marked_speed(job: AnyJob, units: Units) -> str:
-    """Format the speed with the marks that `_speed_notes` explains."""
+    """Format the speed with the marks that `speed_notes` explains."""
     assumed = "~" if job.get("is_demand_assumed") else ""
     measured = "*" if job.get("is_speed_measured") else ""
     return assumed + measured + _SPEED.write(job, units)
@@ -68,7 +68,7 @@ JOB_COLUMNS: tuple[Column[AnyJob], ...] = (
 )
 _NODE = fields.text("NODE", "node_name")
 _SPEED: Column[AnyJob] = fields.ratio("SPEED", "speed_ratio", keeps=8)
-_POWER = (
+POWER = (
     fields.watts("WATTS", "power_watts", keeps=8),
     replace(_SPEED, write=_marked_speed),
 )
@@ -84,7 +84,7 @@ _USAGE = (
 def cluster_job_columns(jobs: Sequence[AnyJob]) -> tuple[Column[AnyJob], ...]:
     """Return the columns of a cluster's jobs. Slurm jobs and pods add their usage."""
     job_id, name, *details, reason = JOB_COLUMNS
-    details += _POWER
+    details += POWER
     if any(job.get("unused_seconds") for job in jobs):
         details.append(_UNUSED)
     details += training_columns(jobs)
@@ -94,7 +94,8 @@ def cluster_job_columns(jobs: Sequence[AnyJob]) -> tuple[Column[AnyJob], ...]:
     return (replace(job_id, keeps=ALWAYS), replace(name, keeps=6), _NODE, *details, *_USAGE, reason)
 
 
-def _speed_notes(jobs: Sequence[ListedJobRow]) -> Iterator[str]:
+def speed_notes(jobs: Sequence[ListedJobRow]) -> Iterator[str]:
+    """Yield the footnotes for the speeds in a table of jobs."""
     if any(job.get("is_demand_assumed") for job in jobs):
         yield "~ marks a speed with assumed demand: the job has not been seen uncapped"
     if any(job.get("is_speed_measured") for job in jobs):
@@ -110,7 +111,8 @@ def job_reason(job: JobSummary) -> str:
     return str(job["trouble"] or (job["waits"][0] if job["waits"] else "") or job["reason"])
 
 
-def _stuck_jobs_text(node: str) -> str:
+def stuck_jobs_text(node: str) -> str:
+    """Explain why the jobs of a node that is down cannot start, and what to do."""
     return (
         f"jobs that wait on {node} cannot start on any node until its agent is back. If the node "
         f"is off for good, an administrator runs `esnode cluster recover {node} --powered-off`"
@@ -125,7 +127,7 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
             name += f" ({(node['node'] or '')[:SHORT]})"
         if node.get("held_count"):
             yield f"jobs of {name} are listed from their backups: {node['trouble']}"
-            yield _stuck_jobs_text(node["name"])
+            yield stuck_jobs_text(node["name"])
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
         elif more := node["more_count"]:

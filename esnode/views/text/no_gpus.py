@@ -1,7 +1,7 @@
 """Describes a node that lists no GPU. An unread driver does not prove that the node has none."""
 
 from esnode.model.documents.status import NodeStatus
-from esnode.model.readings.sample import _UNREAD_STATES
+from esnode.model.readings.sample import UNREAD_STATES
 
 
 def why_gpus_are_unknown(status: NodeStatus) -> str | None:
@@ -9,7 +9,7 @@ def why_gpus_are_unknown(status: NodeStatus) -> str | None:
     if status["gpus"]:
         return None
     for source in status["sources"]:
-        if source["collector"] == "gpu" and source["state"] in _UNREAD_STATES:
+        if source["collector"] == "gpu" and source["state"] in UNREAD_STATES:
             is_starting = source["state"] == "pending"
             return "the driver is still starting" if is_starting else "the driver cannot be read"
     driver = status.get("gpu_driver")

@@ -34,15 +34,15 @@ def state_of_slot(slot: "SlotStatus") -> str:
     return "observing" if slot.get("is_observing") else slot_state(str(slot.get("state") or "-"))
 
 
-def _is_reserve_low(verdict: "RackVerdict | None") -> bool:
+def is_reserve_low(verdict: "RackVerdict | None") -> bool:
     """Whether a node's meter shows load that the rack's usable watts do not allow for yet."""
     conditions = verdict.get("unmet_conditions") if verdict else None
     return any(unmet["kind"] == UnmetKind.RESERVE_TOO_LOW for unmet in conditions or ())
 
 
-def _usable_prefix(*verdicts: "RackVerdict | None") -> str:
+def usable_prefix(*verdicts: "RackVerdict | None") -> str:
     """Return the words that precede the usable watts of these racks, if any."""
-    return "at most " if any(map(_is_reserve_low, verdicts)) else ""
+    return "at most " if any(map(is_reserve_low, verdicts)) else ""
 
 
 def headroom_parts(domain: "DomainStatus") -> list[tuple[str, int, str]]:
@@ -56,7 +56,7 @@ def headroom_parts(domain: "DomainStatus") -> list[tuple[str, int, str]]:
         usable = min(usable, verdict["usable_watts"] or 0)
     above = parts.get("above_watts", 0) + parts["usable_watts"] - usable
     purpose = "available to new load without slowing running jobs"
-    if _is_reserve_low(verdict):
+    if is_reserve_low(verdict):
         purpose = "at most this; a node's meter shows more load (see the notice)"
     reserves = (
         ("row or feed", above, "reserved: a budget above the rack has no room for it"),

@@ -133,7 +133,7 @@ def needs_attention(row: SiteRow) -> bool:
     return row["grade"] == "C" or (bound is not None and (row["draw_watts"] or 0) > bound)
 
 
-def _fold_tree(rows: Sequence[SiteRow], rows_max: int) -> tuple[list[SiteRow], list[str]]:
+def fold_tree(rows: Sequence[SiteRow], rows_max: int) -> tuple[list[SiteRow], list[str]]:
     """Return the top levels that fit and the first problems, and lines that name the rest."""
     if len(rows) <= rows_max:
         return list(rows), []
@@ -170,7 +170,7 @@ def _folded_label(row: SiteRow) -> str:
 def render_tree(rows: Sequence[SiteRow]) -> str:
     """Render the rows as an indented table."""
     head = ["DOMAIN", "DRAW", "CAPS", "BUDGET", "GRADE", "NOTE"]
-    return table(head, list(map(_cells, rows)), right=(1, 2, 3))
+    return table(head, list(map(cells, rows)), right=(1, 2, 3))
 
 
 def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str:
@@ -239,7 +239,8 @@ def overview_rows(cluster: ClusterStatus) -> list[SiteRow]:
     return list(filter(is_shown, rows))
 
 
-def _cells(row: SiteRow) -> list[str]:
+def cells(row: SiteRow) -> list[str]:
+    """Return a site row's table cells."""
     draw = long_watts(row["draw_watts"])
     return [
         indented_name(row),

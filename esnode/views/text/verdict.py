@@ -7,7 +7,7 @@ from esnode.model.documents.verdict import RackVerdict, VerdictCause, VerdictJob
 from esnode.views.text.cluster_text import Painter, Units, cell_text, long_watts, percent, plain
 from esnode.views.text.draw import marked_draw
 from esnode.views.text.job_causes import limit_source_text
-from esnode.views.text.power import _usable_prefix
+from esnode.views.text.power import usable_prefix
 from esnode.views.text.power_cause import cause_remedy, cause_text, down_text
 from esnode.views.text.text import duration
 
@@ -86,7 +86,7 @@ def caps_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
         parts.append(f"caps {long_watts(caps, units)}{' (within the peak)' if is_borrowed else ''}")
     if verdict["usable_watts"] is not None:
         usable = long_watts(verdict["usable_watts"], units)
-        parts.append(f"{_usable_prefix(verdict)}{usable} usable")
+        parts.append(f"{usable_prefix(verdict)}{usable} usable")
     return ", ".join(parts)
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pygal
 from markupsafe import Markup
 
-from esnode.views.text.html_page import _stepped, _time_labels
+from esnode.views.text.html_page import stepped, time_labels
 from esnode.views.web.local_time import LocalClock
 from esnode.views.web.trends import Point
 
@@ -80,7 +80,7 @@ def time_chart(
         truncate_label=-1,
         range=(0, ticks[-1]),
         xrange=(min(times), max(times)),
-        x_labels=_time_labels(min(times), max(times) - min(times), _X_LABELS_COUNT, clock.zone),
+        x_labels=time_labels(min(times), max(times) - min(times), _X_LABELS_COUNT, clock.zone),
         y_labels=[
             {"value": tick, "label": _TRAILING_ZEROS.sub(r"\1", format_value(tick))}
             for tick in ticks
@@ -88,7 +88,7 @@ def time_chart(
     )
     for line in lines:
         # No label reaches pygal: the page has its own legend.
-        chart.add("", list(_stepped(line.points) if line.is_bound else line.points))
+        chart.add("", list(stepped(line.points) if line.is_bound else line.points))
     return Chart(title, _inline_svg(chart, lines), legend, note)
 
 

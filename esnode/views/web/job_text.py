@@ -15,15 +15,15 @@ from esnode.model.job_states import LIVE_JOB_STATES, JobState
 from esnode.model.readings.clock_causes import HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Units, percent
 from esnode.views.text.job_causes import CLOCK_CAUSES, limit_source_text, unused_gpus_text
-from esnode.views.text.jobs import _POWER
+from esnode.views.text.jobs import POWER
 from esnode.views.text.power_cause import cause_remedy, cause_text
 from esnode.views.text.training import is_stalled, rate_text
 
 
 def speed_text(job: ClusterJob) -> str:
     """Return the SPEED cell of `esnode jobs`."""
-    # `_POWER` holds the WATTS and the SPEED column of that table.
-    _, speed = _POWER
+    # `POWER` holds the WATTS and the SPEED column of that table.
+    _, speed = POWER
     return speed.write(job, Units.AUTO)
 
 

@@ -58,14 +58,14 @@ def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts
     problems = [group for group in groups.values() if group[0]["severity"] != "info"]
     notices = [group for group in groups.values() if group[0]["severity"] == "info"]
     return Alerts(
-        problems=list(map(_describe, problems[:_GROUPS_MAX])),
-        notices=list(map(_describe, notices[:_GROUPS_MAX])),
+        problems=list(map(describe, problems[:_GROUPS_MAX])),
+        notices=list(map(describe, notices[:_GROUPS_MAX])),
         problem_count=sum(map(len, problems)),
         omitted_count=sum(map(len, (*problems[_GROUPS_MAX:], *notices[_GROUPS_MAX:]))),
     )
 
 
-def _describe(alerts: list[Alert]) -> AlertGroup:
+def describe(alerts: list[Alert]) -> AlertGroup:
     """Describe a group by its first alert, which the link leads to."""
     first = alerts[0]
     href = link(node=first["node"]) if first["node"] else link(rack=first["rack"])

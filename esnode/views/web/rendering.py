@@ -13,8 +13,8 @@ from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text import fields
 from esnode.views.text import verdict as _verdict
 from esnode.views.text.cluster_text import (
-    _partial_count,
     long_watts,
+    partial_count,
     percent,
     quantity,
     short_duration,
@@ -22,7 +22,7 @@ from esnode.views.text.cluster_text import (
 from esnode.views.text.currents import amperes_text
 from esnode.views.text.free_gpus import counts_text, state_word
 from esnode.views.text.jobs import job_state
-from esnode.views.text.power import _usable_prefix
+from esnode.views.text.power import usable_prefix
 from esnode.views.text.queue import start_unix_seconds
 from esnode.views.text.text import UNKNOWN, duration, number, one_line, size
 from esnode.views.text.usage import amount_text, unused_hours_text
@@ -81,7 +81,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         protection_level=_verdict.protection_level,
         of_bound=_of_bound,
         draw=_verdict.draw_text,
-        usable_prefix=_usable_prefix,
+        usable_prefix=usable_prefix,
         slowdown_sentence=_verdict.slowdown_text,
         unused_sentence=_verdict.unused_text,
         job_state=job_state,
@@ -101,7 +101,7 @@ def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[fl
 def _total_draw(group: ClusterSummary) -> str:
     """A total that lacks some nodes is a lower bound."""
     total = group["power"]["total_draw_watts"]
-    is_partial = bool(_partial_count(total))
+    is_partial = bool(partial_count(total))
     text = quantity(total, long_watts)
     return f"at least {text}" if is_partial else text
 

@@ -14,7 +14,7 @@ from urllib.parse import quote
 import trio
 
 from esnode.base.clock import unix_seconds
-from esnode.client import _problems_path
+from esnode.client import problems_path
 from esnode.model.documents.cluster import ClusterStatus
 from esnode.model.documents.gpus import GpuRow
 from esnode.model.documents.jobs import ClusterJob
@@ -67,9 +67,9 @@ class Scene:
     async def read_cluster(self, *named: str) -> None:
         """Fetch the node's and the cluster's status, with the nodes of the named racks or nodes."""
         await self.read("status", "/status")
-        await self.read("cluster", _problems_path())
+        await self.read("cluster", problems_path())
         if named and self.cluster and "summarized_racks" in self.cluster:
-            await self.read("cluster", _problems_path(*named))
+            await self.read("cluster", problems_path(*named))
 
     async def read_work(self, rack: str = "", *, with_ended: bool = False) -> None:
         """Fetch the GPUs and the jobs of a small cluster, or else those of one rack."""

@@ -14,11 +14,11 @@ from typing import NamedTuple
 
 from cluster.migration.queue_rules import QueueRules
 from esnode.jobs.cluster.queue.cluster_scheduler import AT_ONCE_MAX, RETRY_SECONDS
-from esnode.jobs.placement.cluster_queue import _DEPARTURE_SECONDS
+from esnode.jobs.placement.cluster_queue import DEPARTURE_SECONDS
 from esnode.jobs.placement.rules.cluster_order import (
     QueueState,
     Turn,
-    _allocation,
+    allocation_of_group,
     listed_job,
     plan_queue,
 )
@@ -211,7 +211,7 @@ class Replay(ABC):
             report = self.nodes[turn.node].report
             # Jobs ahead of the holder may delay it, even if they have not reached the node yet.
             ahead = [
-                _allocation(other.group, self.now)
+                allocation_of_group(other.group, self.now)
                 for other in turns[: turns.index(hold)]
                 if other.node == turn.node
                 and listed_job(other.group, other.job_index).job not in self.places
@@ -335,7 +335,7 @@ class Leaderless(Replay):
                 Allocation(job.job, job.user, job.gpu_count, 0, ends_at),
             )
             self.later(
-                _DEPARTURE_SECONDS, partial(self._forget_departure, self.nodes[job.node], job.job)
+                DEPARTURE_SECONDS, partial(self._forget_departure, self.nodes[job.node], job.job)
             )
             self.start(job, node, delay_seconds=_MOVE_SECONDS)
         else:

@@ -9,7 +9,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from esnode.cli.bundle.raw_sources import _read_bmc
+from esnode.cli.bundle.raw_sources import read_bmc
 from esnode.drivers.ipmi import ProcessRunner
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.collectors.ipmi_total import IpmiTotalCollector
@@ -143,7 +143,7 @@ def test_large_bmc_is_read_with_one_request_per_sensor(ipmitool):
 
 
 def test_support_bundle_fetches_the_records_once(ipmitool):
-    text = _read_bmc(ipmitool)
+    text = read_bmc(ipmitool)
 
     assert text.index("PS2 Status") < text.index(f"Temp {TEMPERATURES}")
     _, _, supplies, listing = ipmitool.requests

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from esnode.jobs.model.outcome import attempt_end_record
-from esnode.jobs.process.runner import _end_of
+from esnode.jobs.process.runner import end_of
 from tests.support.harness.jobs.job_processes import MACHINE_GROUPS, bench
 from tests.support.harness.third_party.container_engine import IMAGE, container_engine
 
@@ -49,7 +49,7 @@ def test_kill_in_a_container_fails_its_job(tmp_path, engine, client, script, res
             environment=engine.variables,
             memory="64MiB",
         )
-        end = _end_of(jobs.wait_for_end(job, seconds=120), job)
+        end = end_of(jobs.wait_for_end(job, seconds=120), job)
         output = jobs.output(job)
 
     record = attempt_end_record(job, end, now_unix_seconds=0.0)

@@ -12,7 +12,7 @@ from threading import Event
 
 import pytest
 
-from esnode.cli.simulated.trace import _load_changes
+from esnode.cli.simulated.trace import load_changes
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.machine import FaultInjected
 from esnode.drivers.simulated.machine import Load as GpuLoad
@@ -71,7 +71,7 @@ def replaying(path, trace, node):
         while not stopped.wait(0.5):
             row = trace.row_at((180 + boottime_seconds() - started) % trace.seconds[-1])
             watts = {gpu: row[trace.nodes[node][gpu]] for gpu in (0, 1)}
-            store.change(partial(_load_changes, watts, GpuLoad(ratio=1.0)), cause="replay")
+            store.change(partial(load_changes, watts, GpuLoad(ratio=1.0)), cause="replay")
 
     with ThreadPoolExecutor(1) as pool:
         player = pool.submit(play)

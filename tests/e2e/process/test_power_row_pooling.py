@@ -63,7 +63,7 @@ def test_training_uses_the_energy_of_another_racks_idle_servers(tmp_path):
     domains = {rack: rack_domain(rack, RACK_WATTS, RACK_WATTS * 5 // 4) for rack in RACKS}
     domains["row"] = Domain("row:a", tuple(RACKS), ROW_WATTS, ROW_WATTS * 5 // 4)
     for name, domain in domains.items():
-        ratios = site._ratios(trace, limits, SiteLayout(domains, RACKS), domain)
+        ratios = site.domain_ratios(trace, limits, SiteLayout(domains, RACKS), domain)
         print(name, "highest caps and minute:", ratios)
         assert max(ratios) <= 1, name
     idle = limits[ROWS_PER_SECOND * (WAKE_SECONDS - 20) : ROWS_PER_SECOND * WAKE_SECONDS]

@@ -6,7 +6,7 @@ import pytest
 
 from esnode.jobs.model.outcome import attempt_end_record
 from esnode.jobs.model.records import Result
-from esnode.jobs.process.runner import _end_of
+from esnode.jobs.process.runner import end_of
 from tests.support.harness.jobs.job_processes import bench
 
 AWAIT_EXEC = 'until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done'
@@ -43,7 +43,7 @@ ONE = "the agent stopped 1 process that was still running: sleep"
 def test_job_succeeds_and_names_what_was_stopped(tmp_path, groups, command, named):
     with bench(tmp_path / "jobs", groups) as jobs:
         job = jobs.start(*command, stop={"grace": "2s"})
-        end = _end_of(jobs.wait_for_end(job), job)
+        end = end_of(jobs.wait_for_end(job), job)
         lines = [line for line in jobs.output(job).splitlines() if line.startswith("esnode:")]
 
     record = attempt_end_record(job, end, now_unix_seconds=0.0)

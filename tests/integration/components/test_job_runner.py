@@ -233,7 +233,7 @@ async def test_time_limit_stops_a_job_while_no_agent_runs(tmp_path: Path, monkey
         job = made.job("sleep", "600", time_limit="1h", idempotent=True)
         job = replace(job, limit_used_seconds=3599.9)
         made.adapter.start(job, GIVEN)
-        end = runner._end_of(made.wait_for_end(job), job)
+        end = runner.end_of(made.wait_for_end(job), job)
 
     record = attempt_end_record(job, end, now_unix_seconds=NOW)
     assert (record.result, record.reason) == (Result.STOPPED, "time limit of 1:00:00 reached")
@@ -250,7 +250,7 @@ def test_out_of_memory_kill_names_the_memory_limit(tmp_path: Path, file: str, ki
     job = Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=replace(SPEC, memory_bytes=100 * 2**20))
 
     suffix = ": out of memory under its memory limit of 100 MiB; raise --mem" * kills
-    assert runner._end_of(status, job).reason == f"ended by signal 9{suffix}"
+    assert runner.end_of(status, job).reason == f"ended by signal 9{suffix}"
 
 
 def run_with_oom_counter(tmp_path: Path, script: str, **fields) -> tuple[AttemptStatus, list[str]]:

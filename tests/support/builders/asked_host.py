@@ -84,7 +84,7 @@ class AskedHost:
                 bind_host=self.bind_host,
                 running=lambda: host,
                 own_state=STATE,
-                renewer=SimpleNamespace(_is_expiry_enforced=lambda: False),
+                renewer=SimpleNamespace(is_expiry_enforced=lambda: False),
                 rack_power=RackBudgetSummary(),
             ),
         )

@@ -10,8 +10,8 @@ from esnode.base.steps import at_once
 from esnode.federation.status.document import (
     ClusterSnapshot,
     ReportedNodeState,
-    _cluster_steps,
-    _rack_steps,
+    cluster_steps,
+    rack_steps,
 )
 from esnode.federation.status.warnings import ClusterFaults
 from tests.support.builders.identities import NOW, Lab
@@ -111,9 +111,9 @@ def texts(document: dict[str, object]) -> list[str]:
 
 def describe_cluster(known, views=None):
     """Return the cluster's status document, without the pauses that the agent makes."""
-    return at_once(_cluster_steps(known, views))
+    return at_once(cluster_steps(known, views))
 
 
 def describe_one_rack(known, rack):
     """Like `describe_cluster`, for one rack; None if the rack is unknown."""
-    return at_once(_rack_steps(known, rack))
+    return at_once(rack_steps(known, rack))

@@ -146,7 +146,7 @@ class InlineAgent:
         node = InventoryNode(
             node_id=NODE_ID, name="gpu-01", rack="r01", state="alive", is_queried=True
         )
-        return " ".join(slowdown._describe(None, [node], None, setting).split())
+        return " ".join(slowdown.describe(None, [node], None, setting).split())
 
     async def enforce(self, cap_watts: int) -> bool:
         """Apply a power cap, as the agent does once a budget is signed.

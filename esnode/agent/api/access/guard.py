@@ -6,7 +6,7 @@ from typing import Any
 
 from esnode.agent.api.access.recorder import AccessRecorder
 from esnode.agent.api.access.requests import AUTHORIZED_AS, identified_caller, origin_of, outcome_of
-from esnode.agent.api.control_socket import _is_member
+from esnode.agent.api.control_socket import is_member
 from esnode.agent.api.responses import error_response
 from esnode.agent.api.web import App, ASGIApp, Receive, Request, Response, Scope, Send
 from esnode.agent.api.web import Route as Handler
@@ -29,7 +29,7 @@ def protect(
 
     Every request but a probe first awaits `wait_for_start`.
     """
-    app._set_guard(_Guard(interface, recorder, wait_for_start))
+    app.set_guard(_Guard(interface, recorder, wait_for_start))
     app.add_middleware(_RefusalWatcher, interface=interface, recorder=recorder)
 
 
@@ -94,7 +94,7 @@ async def _why_refused_on_socket(route: Route[Any], scope: Scope) -> str | None:
     if role is not Role.NODE_OPERATOR:
         return f"{route.reason}; run this as root or the agent's user"
     try:
-        if await _is_member(caller, GROUP):
+        if await is_member(caller, GROUP):
             return None
     except UserLookupTimeout as error:
         return f"{error}, or run this as root"

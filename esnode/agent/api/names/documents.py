@@ -24,7 +24,7 @@ _ALWAYS_HIDDEN = ("user", "users", "by", "operator")
 _JOB = "state phase result stopped_state scheduler limited_by engine kind node_name"
 _EVENT = "kind code node seen_by before after"
 _INCIDENT = "symptom root_cause node"
-_SAFE_KEYS = {
+SAFE_KEYS = {
     **dict.fromkeys(("JobSummary", "JobDocument", "ClusterJob", "ListedJobRow"), _JOB),
     **dict.fromkeys(("IncidentRow", "NodeIncident"), _INCIDENT),
     "BlockedMigrationRow": "cause",
@@ -59,7 +59,7 @@ _SAFE_KEYS = {
     "WorkloadEfficiency": "kind",
 }
 """For each type that describes jobs or people's actions, the keys whose strings hold no name."""
-_NAMING_KEYS = {
+NAMING_KEYS = {
     "ClusterJobList": "warning",
     "DeviceStatus": "set_by",
     "FreezeStatus": "operator reason",
@@ -91,8 +91,8 @@ def without_names(value: Any, kind: object, own_user: str | None = None) -> Any:
 
 def _without_names_in(document: dict[str, Any], kind: type, own_user: str | None) -> dict[str, Any]:
     hints = _hints(kind)
-    safe_keys = _SAFE_KEYS.get(kind.__name__)
-    naming_keys = _NAMING_KEYS.get(kind.__name__, "").split()
+    safe_keys = SAFE_KEYS.get(kind.__name__)
+    naming_keys = NAMING_KEYS.get(kind.__name__, "").split()
     result = {}
     for key, value in document.items():
         hint = hints.get(key, str)

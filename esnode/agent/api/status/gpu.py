@@ -12,7 +12,7 @@ from esnode.model.readings.clock_causes import core_clock_hertz
 from esnode.model.readings.gpu import GpuInventory, GpuReading, ProcessOwner
 from esnode.model.readings.host import Absence
 from esnode.model.readings.snapshot import GpuState, Snapshot
-from esnode.model.readings.thermal_severity import _thermal_level
+from esnode.model.readings.thermal_severity import thermal_level
 
 
 def describe_absence(absence: Absence) -> AbsentValue:
@@ -68,7 +68,7 @@ def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> GpuStatus:
         "health": _gpu_health(state, reading),
         "temperature_celsius": reading.temperature_celsius,
         "memory_temperature_celsius": reading.memory_temperature_celsius,
-        "thermal_level": _thermal_level(reading),
+        "thermal_level": thermal_level(reading),
         "temperature_margin_celsius": reading.temperature_margin_celsius,
         "power_watts": reading.power_watts,
         "power_average_watts": reading.power_average_watts,

@@ -7,12 +7,12 @@ from cluster.power.ledger.fallback import Fallback
 from esnode.cli.power.budget_set.change import BudgetChange
 from esnode.cli.power.other_bounds import with_other_bounds
 from esnode.cli.power.previews import (
-    _preview_first_budget,
-    _summarize_first_budget,
     preview_budget,
+    preview_first_budget,
     preview_restored_budget,
+    summarize_first_budget,
 )
-from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
+from esnode.cli.power.slowdown import budget_slowdown, fallback_effect, genesis_slowdown
 from esnode.cli.shared.options import note
 from esnode.cli.shared.text import echo, fitted
 from esnode.client import AgentEndpoint
@@ -64,7 +64,7 @@ class Preview:
         )
         genesis, setting = planned_setting(plan)
         slowdown = with_other_bounds(slowdown, plan.context, [genesis], self._reader, setting)
-        describe = _preview_first_budget if self.is_wide else _summarize_first_budget
+        describe = preview_first_budget if self.is_wide else summarize_first_budget
         self._print(describe(plan.effect, slowdown, plan.peak_watts))
         command = f"esnode power slot add {name if is_rack else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
@@ -112,7 +112,7 @@ class Preview:
             self._print("", f"FALLBACK: {step}", *(f"! {line}" for line in step.notes))
         if step.after and step.layout and step.after != step.before:
             machines = plan.context.machines
-            self._print("", _fallback_effect(self.endpoint, machines, step.layout, step.after))
+            self._print("", fallback_effect(self.endpoint, machines, step.layout, step.after))
 
     @property
     def _fallback(self) -> Fallback | None:

@@ -61,7 +61,7 @@ def _has_only_kai_group(pod: Object, job: SchedulerJob) -> bool:
     group = f"{metadata['namespace']}/pg-{owner.get('name')}-{owner.get('uid')}"
     if owner.get("kind") != "Job" or job.gang != group:
         return False
-    if objects._COMPLETION_INDEX in metadata.get("annotations", {}) | metadata.get("labels", {}):
+    if objects.COMPLETION_INDEX in metadata.get("annotations", {}) | metadata.get("labels", {}):
         return False
     launches = [
         [container.get(key) for key in ("command", "args", "env")]

@@ -27,7 +27,7 @@ MIGRATION_TAINT = "esnode.io/migrating"
 HEADROOM = "esnode.io/power-headroom"
 """The key of both a label and a PreferNoSchedule taint."""
 _GANG = "esnode.io/gang"
-_COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"
+COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"
 _RAY_CLUSTER = "ray.io/cluster"
 _ROLE_KEYS = ("jobset.sigs.k8s.io/replicatedjob-name", "volcano.sh/task-spec")
 _GANG_KEYS = (
@@ -94,7 +94,7 @@ def _gang_of(pod: Object, tags: Object) -> str:
         tags.get("scheduling.volcano.sh/group-min-member", "1") == "1"
     )
     ignored = ("", f"podgroup-{owner['uid']}") if is_replica else ("",)
-    is_indexed = owner.get("kind") == "Job" and _COMPLETION_INDEX in tags
+    is_indexed = owner.get("kind") == "Job" and COMPLETION_INDEX in tags
     if is_indexed:
         ignored = ("", f"pg-{pod['metadata']['name']}-{owner.get('uid')}")
     names = (tags[key] for key in _GANG_KEYS if tags.get(key, "") not in ignored)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from cluster.power.meter import MeterState
 from esnode.drivers.meters.base import MeterError, lookup
 from esnode.drivers.meters.currents.base import CIRCUITS_MAX, amperes_of, rating_of
-from esnode.drivers.meters.redfish_resources import Fetch, _members, find_pdus
+from esnode.drivers.meters.redfish_resources import Fetch, collection_members, find_pdus
 from esnode.model.readings.currents import LINES, NEUTRAL, CircuitCurrent, bank_name
 
 LINE_KEYS = dict(zip(("Line1", "Line2", "Line3"), LINES, strict=True))
@@ -70,7 +70,7 @@ class RedfishCurrentClient:
     def _listed_circuits(self) -> Iterator[Circuit]:
         for pdu, pdu_path in enumerate(self._pdus, start=1):
             resource = self._fetch(pdu_path)
-            mains = _members(self._fetch, resource, "Mains")
+            mains = collection_members(self._fetch, resource, "Mains")
             for inlet, path in enumerate(mains, start=1):
                 yield Circuit(path, pdu, inlet)
             for bank, path in enumerate(self._branches(resource), start=1):
@@ -79,7 +79,7 @@ class RedfishCurrentClient:
     def _branches(self, pdu: object) -> list[str]:
         """List a PDU's banks. If it refuses, its lines are still read."""
         try:
-            return _members(self._fetch, pdu, "Branches")
+            return collection_members(self._fetch, pdu, "Branches")
         except MeterError:
             return []
 

@@ -78,7 +78,7 @@ class MinuteRecorder(Recorder):
         is_due = now - self._sampled_seconds >= _SAMPLE_SECONDS
         if is_due:
             self._sampled_seconds = now
-            for name, gpu, value in _node_readings(snapshot):
+            for name, gpu, value in node_readings(snapshot):
                 if value is not None:
                     self._values[name, gpu].append(value)
         # Under a peak the draw swings around the budget, and fewer readings would distort the mean.
@@ -127,7 +127,8 @@ class MinuteRecorder(Recorder):
                 yield series_key(series.PEAK, labels), peak_watts
 
 
-def _node_readings(snapshot: Snapshot) -> Iterator[tuple[str, str, float | None]]:
+def node_readings(snapshot: Snapshot) -> Iterator[tuple[str, str, float | None]]:
+    """Yield the series, subject and value of each reading that the minute history keeps."""
     if (node := snapshot.power.node) is not None:
         yield series.NODE_ESTIMATE if node.is_estimated else series.NODE_DRAW, "", node.power_watts
     for gpu in snapshot.gpus:

@@ -63,11 +63,11 @@ async def plan_drain(
     local_node = scheduler.peers.own()
     try:
         if local_node is not None and local_node.node_id == node:
-            return await _plan_local(scheduler, scheduled)
+            return await plan_local(scheduler, scheduled)
         answer = await scheduler.peers.ask(node, REQUEST, encode_document((_FORMAT,)))
         match decode_document(answer):
             case (1, tuple(rows), *_):
-                return [_read_step(row) for row in rows]
+                return [read_step(row) for row in rows]
             case _:
                 raise Malformed("malformed drain plan")
     except (Malformed, PeerFault) as error:
@@ -89,12 +89,13 @@ async def answer_peer(
             step.detail[:REASON_CHARACTERS_MAX],
             step.is_external,
         )
-        for step in await _plan_local(scheduler, scheduled)
+        for step in await plan_local(scheduler, scheduled)
     )
     return [encode_document((_FORMAT, rows))]
 
 
-def _read_step(row: object) -> DrainStep:
+def read_step(row: object) -> DrainStep:
+    """Parse one step of a peer's drain plan. Raises `Malformed`."""
     match row:
         case (str(job), str(name), str(destination), str(detail), bool(is_external), *_):
             job, name, destination, detail = map(printable, (job, name, destination, detail))
@@ -109,9 +110,10 @@ def _read_step(row: object) -> DrainStep:
             raise Malformed("malformed drain plan")
 
 
-async def _plan_local(
+async def plan_local(
     scheduler: ClusterScheduler, scheduled: SchedulerPlan | None
 ) -> list[DrainStep]:
+    """Return what a drain would do to each workload of this node."""
     job_table = scheduler.work.job_table
     snapshot = scheduler.work.snapshot
     if snapshot is None or scheduler.work.error:

@@ -28,9 +28,9 @@ from cluster.migration.policy import (
     MigrationCause,
     MigrationProposal,
     NodeConditions,
-    _why_too_soon,
     propose,
     why_not_worth,
+    why_too_soon,
 )
 from esnode.base.beat import next_snapshot
 from esnode.base.state_file import StateFile
@@ -320,7 +320,7 @@ class Evacuator:
         candidate = self._describe(job)
         since = self.condition().short_since_seconds
         short_seconds = 0.0 if since is None else self.clock() - since
-        if reason := _why_too_soon(candidate, short_seconds):  # spares the destination a forecast
+        if reason := why_too_soon(candidate, short_seconds):  # spares the destination a forecast
             raise EvictionRefused(reason)
         gain = await estimate_gain(self.scheduler, self.forecasts, job, destination)
         if reason := why_not_worth(

@@ -49,7 +49,7 @@ class FreeGpus:
         work = admission.work
         if work.snapshot is None:
             return {}
-        machine = admission.scheduler._machine_after_reservations(
+        machine = admission.scheduler.machine_after_reservations(
             work.job_table, work.snapshot, admission.unix_clock()
         )
         return availability_by_gpu(machine, self._why_closed())
@@ -73,7 +73,7 @@ class FreeGpus:
                 remedy = f"run `{command}` on it"
             message = f"The node accepts no user's jobs, unlike its peers: {remedy}"
             yield Condition.of(ConditionKind.USERS_REFUSED, message)
-        elif users := self._admission._unknown_users():
+        elif users := self._admission.unknown_users():
             more = f" and {len(users) - 1} more" if len(users) > 1 else ""
             yield Condition.of(
                 ConditionKind.USERS_REFUSED,
@@ -102,5 +102,5 @@ class FreeGpus:
         now = self._clock()
         if now - self._peers_checked_seconds >= _PEERS_CHECK_SECONDS:
             self._peers_checked_seconds = now
-            self._do_peers_run_all_users = self._peers._does_any_run_all_users()
+            self._do_peers_run_all_users = self._peers.does_any_run_all_users()
         return self._do_peers_run_all_users

@@ -23,9 +23,9 @@ from esnode.jobs.placement.rules.availability import Availability
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.job_states import GpuUse
 from esnode.model.readings.gpu import GpuReading
-from esnode.model.readings.sample import _UNREAD_STATES
+from esnode.model.readings.sample import UNREAD_STATES
 from esnode.model.readings.snapshot import GpuState, Snapshot
-from esnode.model.readings.thermal_severity import _thermal_level
+from esnode.model.readings.thermal_severity import thermal_level
 from esnode.telemetry.gpu_problems import faulty_gpus
 
 GPU_LIST_RPC = "gpu-list/1"
@@ -109,7 +109,7 @@ class GpuLister:
         rows = [_row(node_name, gpu, self._holders(snapshot, gpu.uuid)) for gpu in snapshot.gpus]
         # Peers get these as rows without a UUID.
         unidentified = GpuState(uuid="", is_up=False)
-        rows += [_row(node_name, unidentified, []) for _ in range(_unidentified_count(snapshot))]
+        rows += [_row(node_name, unidentified, []) for _ in range(unidentified_count(snapshot))]
         if not rows and _is_driver_unread(snapshot):
             rows.append(unread)
         for row in rows:
@@ -173,7 +173,7 @@ def _is_failure_ignored(uuid: str, faulty: set[str], snapshot: Snapshot) -> bool
     )
 
 
-def _unidentified_count(snapshot: Snapshot) -> int:
+def unidentified_count(snapshot: Snapshot) -> int:
     """Count the lost GPUs that this agent has never seen, except the ignored ones."""
     if (inventory := snapshot.gpu_inventory) is None:
         return 0
@@ -186,7 +186,7 @@ def _unidentified_count(snapshot: Snapshot) -> int:
 def _is_driver_unread(snapshot: Snapshot) -> bool:
     """Whether a GPU driver may be installed, but has not even counted the GPUs."""
     return any(
-        source.name == "gpu" and source.state in _UNREAD_STATES for source in snapshot.sources
+        source.name == "gpu" and source.state in UNREAD_STATES for source in snapshot.sources
     )
 
 
@@ -199,14 +199,14 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
         "index": gpu.index,
         "uuid": gpu.uuid,
         "name": identity.name if identity else None,
-        "state": _state(reading, has_jobs=bool(jobs), is_used=is_in_use(gpu))
+        "state": gpu_state(reading, has_jobs=bool(jobs), is_used=is_in_use(gpu))
         if reading
         else unread_state,
         "power_watts": reading.power_watts if reading else None,
         "cap_watts": reading.power_limit_enforced_watts if reading else None,
         "utilization_ratio": reading.utilization_ratio if reading else None,
         "temperature_celsius": reading.temperature_celsius if reading else None,
-        "thermal_level": _thermal_level(reading) if reading else None,
+        "thermal_level": thermal_level(reading) if reading else None,
         "memory_used_bytes": reading.memory_used_bytes if reading else None,
         "memory_total_bytes": reading.memory_total_bytes if reading else None,
         # Process names can hold bytes that are not UTF-8.
@@ -214,7 +214,7 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
     }
 
 
-def _state(reading: GpuReading, *, has_jobs: bool, is_used: bool | None = None) -> str:
+def gpu_state(reading: GpuReading, *, has_jobs: bool, is_used: bool | None = None) -> str:
     """Return ``idle``, ``busy``, ``capped`` or ``unknown``.
 
     `is_used` is the job queue's judgement of the GPU. The queue does not allocate MIG instances, so

@@ -292,7 +292,7 @@ class JobLister:
                 row = (
                     _cancelled_job(held)
                     if held.is_cancelled
-                    else _held_job(held, is_removed=node.error == _REMOVED)
+                    else held_job(held, is_removed=node.error == _REMOVED)
                 )
                 jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, row))
 
@@ -366,7 +366,7 @@ def _has_ended(held: HeldBackup) -> bool:
 def _cancelled_job(held: HeldBackup) -> ListedJob:
     """Return the row of a job that an operator cancelled after its node's removal."""
     return replace(
-        _held_job(held),
+        held_job(held),
         phase=Phase.ENDED.value,
         state=JobState.STOPPED.value,
         is_cancelled=True,
@@ -376,7 +376,7 @@ def _cancelled_job(held: HeldBackup) -> ListedJob:
     )
 
 
-def _held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
+def held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
     """Return the row of a job whose node is down, and of which only a backup is known."""
     backup = held.backup
     is_unprotected = not held.has_spec or bool(held.refusal)

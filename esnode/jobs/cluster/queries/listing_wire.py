@@ -29,7 +29,7 @@ from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.migration.ownership import read_epoch, read_job
 from esnode.base.oom import OOM_WARNING
 from esnode.base.times import optional_utc_text
-from esnode.jobs.document import JobView, _describe_steps, state_word
+from esnode.jobs.document import JobView, describe_steps, state_word
 from esnode.jobs.inventory.pace import Training
 from esnode.jobs.model.records import Result
 from esnode.model.documents.jobs import HeldJobBackup, ListedJobRow
@@ -264,7 +264,7 @@ def describe_listed(one: ListedJob) -> ListedJobRow:
     if job.is_speed_measured:
         row["is_speed_measured"] = True
     if job.training:
-        row["training"] = _describe_steps(job.training)
+        row["training"] = describe_steps(job.training)
     if gpu := job.slowest_gpu:
         row["slowest_gpu"] = {
             "gpu_index": gpu.gpu_index,
@@ -309,7 +309,7 @@ def _short_row(job: ListedJob) -> tuple[str | int | None, ...]:
     tail: tuple[str | int | None, ...] = job.slowest_gpu or ()
     measured: tuple[int | None, ...] = ()
     if job.is_speed_measured or job.training:
-        measured = (job.is_speed_measured, *_training_fields(job.training))
+        measured = (job.is_speed_measured, *training_fields(job.training))
     if job.is_demand_assumed or measured:
         tail = (*(tail or (None, None, None)), job.is_demand_assumed, *measured)
     from_own_limit = (job.has_own_limit, *tail) if job.has_own_limit is not None or tail else ()
@@ -334,7 +334,9 @@ def _short_row(job: ListedJob) -> tuple[str | int | None, ...]:
     )
 
 
-def _training_fields(training: Training | None) -> tuple[int | None, ...]:
+def training_fields(training: Training | None) -> tuple[int | None, ...]:
+    """Encode a training's progress as bounded integers."""
+
     def whole(value: float | None, scale: int = 1) -> int | None:
         return None if value is None else min(round(value * scale), _FIGURE_MAX - 1)
 
@@ -352,7 +354,9 @@ def _training_fields(training: Training | None) -> tuple[int | None, ...]:
     )
 
 
-def _read_training(values: Sequence[object]) -> Training | None:
+def read_training(values: Sequence[object]) -> Training | None:
+    """Decode the result of `training_fields`."""
+
     def fraction(value: object) -> float | None:
         millionths = _read_number(value, _FIGURE_MAX)
         return None if millionths is None else millionths / _MILLIONTHS
@@ -417,7 +421,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 slowest_gpu=_read_slowest_gpu(later[1:]),
                 is_demand_assumed=bool(_read_flag(*later[4:])),
                 is_speed_measured=bool(_read_flag(*later[5:])),
-                training=_read_training(later[6:]),
+                training=read_training(later[6:]),
                 limited_by=_text(source, _NAME_CHARACTERS_MAX) if isinstance(source, str) else "",
                 unused_gpu_count=_read_number(unused_count),
                 unused_seconds=_read_number(unused_seconds),

@@ -59,7 +59,7 @@ from esnode.jobs.placement.rules.patience import NodeSpeed, is_patient
 from esnode.jobs.placement.rules.queueing import order
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.model.job_states import Phase
-from esnode.model.uncoded_text import _allocated_gpu_count, _is_busy_refusal
+from esnode.model.uncoded_text import allocated_gpu_count, is_busy_refusal
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -142,9 +142,9 @@ def _why_skipped(peer: PeerNode) -> str:
     return ""
 
 
-def _describe_full_nodes(reasons: Mapping[str, str]) -> str:
+def describe_full_nodes(reasons: Mapping[str, str]) -> str:
     """Sum up several nodes whose GPUs are all allocated; empty if any has another reason."""
-    counts = [_allocated_gpu_count(reason) for reason in reasons.values()]
+    counts = [allocated_gpu_count(reason) for reason in reasons.values()]
     if len(counts) < 2 or None in counts:
         return ""
     return f"all {sum(filter(None, counts))} GPUs of {len(counts)} nodes are allocated"
@@ -158,24 +158,24 @@ def _can_use_any_gpu(job: Job) -> bool:
     return not (spec.gpu_models or spec.gpu_memory_bytes)
 
 
-def _summarize_refusals(reasons: Mapping[str, str]) -> str:
+def summarize_refusals(reasons: Mapping[str, str]) -> str:
     """Join the reasons for which nodes cannot start a job, by node name, into one line.
 
     Busy nodes name their own jobs, so each would count as a reason of its own. They are summed up
     last, because a listing cuts the line and the other reasons are those that an operator can fix.
     """
-    busy = {name: reason for name, reason in reasons.items() if _is_busy_refusal(reason)}
+    busy = {name: reason for name, reason in reasons.items() if is_busy_refusal(reason)}
     others = {
-        name: _brief_reason(name, reason) for name, reason in reasons.items() if name not in busy
+        name: brief_reason(name, reason) for name, reason in reasons.items() if name not in busy
     }
     if len(busy) == 1:
-        busy_text = by_reason({name: _brief_reason(name, reason) for name, reason in busy.items()})
+        busy_text = by_reason({name: brief_reason(name, reason) for name, reason in busy.items()})
     else:
         busy_text = by_reason(dict.fromkeys(busy, "busy with other jobs"))
     return "; ".join(filter(None, (by_reason(others), busy_text)))
 
 
-def _brief_reason(node: str, reason: str) -> str:
+def brief_reason(node: str, reason: str) -> str:
     """Shorten a reason that follows its node's name, so that equal reasons are grouped."""
     subject = rf"{re.escape(node)} (is|cannot start the job:)|job starts are blocked on the node:"
     reason = re.sub(rf"^({subject}) ", "", reason)
@@ -261,7 +261,7 @@ class ClusterScheduler:
             return reason
         # A job far back in the queue makes no search, and this node's GPUs are not its only ones.
         is_waiting = self.queue.peers and not self.queue.is_starting(job.id)
-        if is_waiting and _can_use_any_gpu(job) and _is_busy_refusal(local_reason):
+        if is_waiting and _can_use_any_gpu(job) and is_busy_refusal(local_reason):
             return f"waiting for its turn, with {self.queue.describe_free_gpus()}"
         return ""
 
@@ -319,7 +319,7 @@ class ClusterScheduler:
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
         unasked_count = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
         unasked = f"other nodes, full or not asked: {unasked_count}" if unasked_count else ""
-        summary = _describe_full_nodes(reasons) or _summarize_refusals(reasons)
+        summary = describe_full_nodes(reasons) or summarize_refusals(reasons)
         return "; ".join(filter(None, (summary, unasked))) or "the nodes are full"
 
     def wake(self) -> None:

@@ -51,7 +51,7 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import TERMINAL_PURPOSES
 from esnode.jobs.process.runnable import named_paths
 from esnode.model.job_states import OWNED_PHASES, Phase
-from esnode.model.uncoded_text import _BACKUP_PENDING
+from esnode.model.uncoded_text import BACKUP_PENDING
 
 _POLL_SECONDS = 5.0
 _PEER_SECONDS = 4.0
@@ -179,7 +179,7 @@ class BackupSender:
         if not self.peers.has_others():
             return "", "the node has no peers"
         if (sent := self._current(job)) is None:
-            return "", _BACKUP_PENDING
+            return "", BACKUP_PENDING
         return ("", sent.reason) if sent.holder is None else (self.peers.name_of(sent.holder), "")
 
     async def wait(self, job: Job) -> None:
@@ -391,7 +391,7 @@ class BackupSender:
         """A full peer drops its oldest stopped backups, so their jobs need another holder."""
         stopped = [sent for sent in self._sent.values() if sent.backup.stopped_state]
         stopped.sort(key=lambda sent: stop_time(sent.backup), reverse=True)
-        limit = backup_store._STOPPED_PER_NODE_MAX
+        limit = backup_store.STOPPED_PER_NODE_MAX
         for node in nodes:
             held = [sent for sent in stopped if node in sent.informed]
             for sent in held if len(held) > limit else ():

@@ -54,7 +54,7 @@ _APPEARANCE_SECONDS = 2.0
 _ORPHAN_SECONDS = 7 * 86_400.0
 """How long a backup outlives the removal of its node, or the node's record of the job."""
 _OPEN_PER_NODE_MAX = 5000
-_STOPPED_PER_NODE_MAX = 1000
+STOPPED_PER_NODE_MAX = 1000
 """Counted apart, so that stopped jobs never take the place of queued or running ones."""
 _CLOSED_MAX = 2000
 
@@ -146,7 +146,7 @@ class BackupStore:
             is_new = stored is None or not stored.stopped_state
             if is_new and not await self._make_room(backup):
                 if backup.work:
-                    limit = _STOPPED_PER_NODE_MAX
+                    limit = STOPPED_PER_NODE_MAX
                     return f"it already holds {limit} stopped jobs of this node".encode()
                 # The job's end must be recorded even so, or a recovery would start the job.
                 backup = backup.closed()
@@ -219,11 +219,11 @@ class BackupStore:
         """
         async with self._writing:
             held = [backup for backup in self if backup.node == new.node and backup.stopped_state]
-            if len(held) < _STOPPED_PER_NODE_MAX:
+            if len(held) < STOPPED_PER_NODE_MAX:
                 return True
             held.sort(key=stop_time)
             # Concurrent requests can exceed the limit, so more than one may have to go.
-            for oldest in held[: len(held) - _STOPPED_PER_NODE_MAX + 1]:
+            for oldest in held[: len(held) - STOPPED_PER_NODE_MAX + 1]:
                 if stop_time(oldest) >= stop_time(new):
                     return False
                 closed = oldest.closed()  # not final, so the backup can return when there is room

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from esnode.jobs.placement.rules.filters import _NO_USAGE, _taken, fit, gpu_refusal
+from esnode.jobs.placement.rules.filters import NO_USAGE, fit, gpu_refusal, taken
 from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.model.job_states import GpuAvailability
@@ -34,7 +34,7 @@ def _availability_of(gpu: GpuCapacity) -> Availability:
     if gpu.is_set_aside:
         job = gpu.holder_name or "a waiting job"
         return Availability(GpuAvailability.RESERVED, f"reserved for {job}")
-    if _taken(gpu) not in ("", _NO_USAGE):
+    if taken(gpu) not in ("", NO_USAGE):
         return Availability(GpuAvailability.IN_USE)
     if refusal := gpu_refusal(_ANY_GPU, gpu):
         return Availability(GpuAvailability.CLOSED, f"the GPU {refusal}")

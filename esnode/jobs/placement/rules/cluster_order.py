@@ -97,7 +97,8 @@ def _take(rooms: dict[str, _Room], node: str, group: Group) -> None:
             del rooms[node]
 
 
-def _allocation(group: Group, now: float) -> Allocation:
+def allocation_of_group(group: Group, now: float) -> Allocation:
+    """Return the resources that a group would hold if it started now."""
     return Allocation(
         job="",
         user=group.user,
@@ -230,7 +231,7 @@ class QueueState:
                     needed_at[node] = seconds
             if turn.is_start:
                 _take(idle, node, group)
-                running[node].append(_allocation(group, self._latest_start))
+                running[node].append(allocation_of_group(group, self._latest_start))
             if node:
                 _take(rooms, node, group)
                 order.serve(turn)
@@ -252,7 +253,7 @@ class QueueState:
     def start(self, turn: Turn, now: float) -> Allocation:
         """Start the job of a turn."""
         group = turn.group
-        allocation = _allocation(group, now)
+        allocation = allocation_of_group(group, now)
         self._latest_start = now
         self.allocations[turn.node].append(allocation)
         self._free_gpus[turn.node] -= group.gpu_count

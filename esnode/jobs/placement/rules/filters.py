@@ -57,7 +57,7 @@ class Fit:
     """The increase in the node's committed inlet power."""
 
 
-class _GpuRefusal(NamedTuple):
+class GpuRefusal(NamedTuple):
     """Why one GPU is not free."""
 
     text: str
@@ -71,11 +71,11 @@ def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
     free = [gpu for gpu, reason in reasons if not reason]
     if len(free) < need.gpu_count:
         occupied = [
-            _GpuRefusal(reason, is_allocated=_is_only_allocated(need, gpu))
+            GpuRefusal(reason, is_allocated=_is_only_allocated(need, gpu))
             for gpu, reason in reasons
             if reason
         ]
-        refused.append(_too_few(need, len(free), occupied))
+        refused.append(too_few(need, len(free), occupied))
     if refused:
         return Fit(refusals=tuple(refused))
 
@@ -97,7 +97,7 @@ def free_gpus(need: ResourceRequest, machine: NodeCapacity) -> tuple[GpuCapacity
 
 def usable_gpus(need: ResourceRequest, machine: NodeCapacity) -> tuple[GpuCapacity, ...]:
     """Return the GPUs suitable for this job, ignoring current use."""
-    return tuple(gpu for gpu in machine.gpus if not _unsuitable(need, gpu))
+    return tuple(gpu for gpu in machine.gpus if not unsuitable(need, gpu))
 
 
 def apply_allocation(
@@ -124,7 +124,7 @@ def reserve_free_resources(
 
 def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> str:
     """Return why the GPU is unavailable to this job; empty if it is available."""
-    return _unsuitable(need, gpu) or _taken(gpu)
+    return unsuitable(need, gpu) or taken(gpu)
 
 
 def _started(request: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) -> RunningJob:
@@ -177,7 +177,7 @@ def _short(
     return [Refusal(what=what, line=line)]
 
 
-def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
+def unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
     """Return why the GPU would be rejected even if idle."""
     if not gpu.is_up:
         return "does not answer"
@@ -205,10 +205,10 @@ def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
 
 
 _ALLOCATED = "is allocated"
-_NO_USAGE = "does not report usage"
+NO_USAGE = "does not report usage"
 
 
-def _taken(gpu: GpuCapacity) -> str:
+def taken(gpu: GpuCapacity) -> str:
     """Return why the GPU counts as reserved or in use."""
     if gpu.holders:
         state = "is reserved for" if gpu.is_set_aside else f"{_ALLOCATED} to"
@@ -218,7 +218,7 @@ def _taken(gpu: GpuCapacity) -> str:
     used = gpu.memory_used_bytes
     busy = gpu.utilization_ratio
     if used is None and busy is None:
-        return _NO_USAGE
+        return NO_USAGE
     if used is not None and used > _empty_bytes_max(gpu):
         return f"has {used / GIB:.3g} GiB in use by an unknown process"
     if busy is not None and busy >= BUSY_RATIO:
@@ -227,7 +227,7 @@ def _taken(gpu: GpuCapacity) -> str:
 
 
 def _is_only_allocated(request: ResourceRequest, gpu: GpuCapacity) -> bool:
-    return bool(gpu.holders) and not gpu.is_set_aside and not _unsuitable(request, gpu)
+    return bool(gpu.holders) and not gpu.is_set_aside and not unsuitable(request, gpu)
 
 
 def _empty_bytes_max(gpu: GpuCapacity) -> int:
@@ -236,7 +236,7 @@ def _empty_bytes_max(gpu: GpuCapacity) -> int:
     return gpu.memory_baseline_bytes + BASELINE_SLACK_BYTES
 
 
-def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[_GpuRefusal]) -> Refusal:
+def too_few(request: ResourceRequest, free_count: int, reasons: Sequence[GpuRefusal]) -> Refusal:
     """Explain a lack of GPUs. `reasons` has one entry for each GPU that is not free."""
     counts: dict[str, int] = {}
     for reason in reasons:

@@ -82,7 +82,7 @@ class ClockLimitResult:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _SetPersistence:
+class SetPersistence:
     """Request: switch an NVIDIA GPU's persistence mode. A failure is answered with `Refused`."""
 
     device: str
@@ -90,8 +90,8 @@ class _SetPersistence:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _PersistenceSet:
-    """Reply to `_SetPersistence`."""
+class PersistenceSet:
+    """Reply to `SetPersistence`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,8 +130,8 @@ class Refused:
     reason: str
 
 
-Request = ListRanges | ReadLimits | SetLimits | SetClockLimit | _SetPersistence
-Reply = RangesListed | LimitsRead | LimitsSet | ClockLimitResult | _PersistenceSet | Refused
+Request = ListRanges | ReadLimits | SetLimits | SetClockLimit | SetPersistence
+Reply = RangesListed | LimitsRead | LimitsSet | ClockLimitResult | PersistenceSet | Refused
 
 # Message tags on the wire. Requests start at 1, and replies at 101.
 _TAG_LIST_RANGES = 1
@@ -163,7 +163,7 @@ def encode_request(request: Request) -> bytes:
             return encode_document(
                 (VERSION, _TAG_SET_CLOCK, request.device, request.megahertz or 0)
             )
-        case _SetPersistence():
+        case SetPersistence():
             return encode_document((VERSION, _TAG_SET_PERSISTENCE, request.device, request.is_on))
         case SetLimits():
             limits = tuple((limit.device, limit.watts) for limit in request.limits)
@@ -190,7 +190,7 @@ def decode_request(data: bytes) -> Request:
     if tag == _TAG_SET_PERSISTENCE:
         if (is_on := _optional_bool(fields, 1)) is None:
             raise Malformed("the persistence mode is not a boolean")
-        return _SetPersistence(device=_text(fields, 0, NAME_MAX), is_on=is_on)
+        return SetPersistence(device=_text(fields, 0, NAME_MAX), is_on=is_on)
     if tag == _TAG_SET_LIMITS:
         return SetLimits(
             limits=tuple(
@@ -246,7 +246,7 @@ def encode_reply(reply: Reply) -> bytes:
             return encode_document(
                 (VERSION, _TAG_CLOCK_RESULT, _truncate(reply.error), reply.may_have_changed)
             )
-        case _PersistenceSet():
+        case PersistenceSet():
             return encode_document((VERSION, _TAG_PERSISTENCE_SET))
         case Refused():
             return encode_document((VERSION, _TAG_REFUSED, _truncate(reply.reason)))
@@ -282,7 +282,7 @@ def decode_reply(data: bytes) -> Reply:
         may_have_changed = _optional_bool(fields, 1) is not False
         return ClockLimitResult(error=_text(fields, 0, TEXT_MAX), may_have_changed=may_have_changed)
     if tag == _TAG_PERSISTENCE_SET:
-        return _PersistenceSet()
+        return PersistenceSet()
     if tag == _TAG_REFUSED:
         return Refused(reason=_text(fields, 0, TEXT_MAX))
     raise Malformed(f"unknown reply tag {tag}")

@@ -48,6 +48,7 @@ from esnode.power.enforce.setter.messages import (
     LimitsRead,
     LimitsSet,
     ListRanges,
+    PersistenceSet,
     RangesListed,
     ReadLimits,
     Refused,
@@ -55,8 +56,7 @@ from esnode.power.enforce.setter.messages import (
     Request,
     SetClockLimit,
     SetLimits,
-    _PersistenceSet,
-    _SetPersistence,
+    SetPersistence,
 )
 
 DEVICE_DEADLINE_SECONDS = 2.0
@@ -135,7 +135,7 @@ class PowerSetter:
                 return self._set_limits(request)
             case SetClockLimit():
                 return self._set_clock_limit(request.device, request.megahertz)
-            case _SetPersistence():
+            case SetPersistence():
                 return self._set_persistence_mode(request.device, request.is_on)
 
     def _set_persistence_mode(self, device: str, is_on: bool) -> Reply:
@@ -151,7 +151,7 @@ class PowerSetter:
             )
             write = partial(backend.set_persistence_mode, device, is_on)
             error = self._device_calls.run({device: write})[device]
-        return _PersistenceSet() if error is None else Refused(reason=_error_text(error))
+        return PersistenceSet() if error is None else Refused(reason=_error_text(error))
 
     def _set_clock_limit(self, device: str, megahertz: int | None) -> ClockLimitResult:
         if device not in self._backend_of:

@@ -137,11 +137,11 @@ class _MeterGroup(NamedTuple):
 
 def merge_reports(nodes: Iterable[RackNode], own_name: str = "") -> tuple[RackMeter, ...]:
     """Return each meter once. Reports that share an ID or a fingerprint describe one meter."""
-    meters = (_choose_reading(reports, own_name) for reports in _group_reports(nodes))
+    meters = (choose_reading(reports, own_name) for reports in group_reports(nodes))
     return tuple(sorted(meters, key=lambda meter: meter.id))
 
 
-def _group_reports(nodes: Iterable[RackNode]) -> list[dict[str, MeterReport]]:
+def group_reports(nodes: Iterable[RackNode]) -> list[dict[str, MeterReport]]:
     """Return the aged reports of each meter, by the reader's name."""
     groups: list[_MeterGroup] = []
     for node in nodes:
@@ -156,7 +156,7 @@ def _group_reports(nodes: Iterable[RackNode]) -> list[dict[str, MeterReport]]:
     return [group.reports for group in groups]
 
 
-def _choose_reading(reports: Mapping[str, MeterReport], own_name: str) -> RackMeter:
+def choose_reading(reports: Mapping[str, MeterReport], own_name: str) -> RackMeter:
     """Prefer the local value, then the lower median, which one faulty reader cannot inflate."""
     state = min((report.state for report in reports.values()), key=list(MeterState).index)
     agreeing = {name: report for name, report in reports.items() if report.state is state}
@@ -199,7 +199,7 @@ class RackTotalTracker:
         self._sum = SamePeriodSum()
         self._believable_watts = 0.0
         """The latest sum of one period that was not below the nodes' sum."""
-        self._other_load = OtherLoad()
+        self.other_load = OtherLoad()
 
     def update(
         self,
@@ -264,9 +264,9 @@ class RackTotalTracker:
         # Learn the load besides the nodes while the meters work, and use it when one has no
         # reading.
         if total.watts is not None and nodes_sum.watts is not None:
-            self._other_load.record(total.watts - nodes_sum.watts, reporters, now)
+            self.other_load.record(total.watts - nodes_sum.watts, reporters, now)
         elif total.state is MeterState.DISABLED:
-            self._other_load = OtherLoad()
+            self.other_load = OtherLoad()
         elif any(meter.watts is None for meter in meters):
             return self._with_other_load(total, nodes_sum, reporters)
         return total
@@ -276,11 +276,11 @@ class RackTotalTracker:
     ) -> RackTotal:
         """Keep counting what a failed meter had measured beyond the nodes' sum."""
         metered = total.lower_bound_watts or 0.0
-        lowest = self._other_load.lowest_total_watts(nodes_sum, reporters)
+        lowest = self.other_load.lowest_total_watts(nodes_sum, reporters)
         if lowest is not None and lowest > metered:
             age = max(total.age_seconds or 0.0, nodes_sum.age_seconds)
             total = replace(total, lower_bound_watts=lowest, age_seconds=age)
-        highest = self._other_load.highest_total_watts(nodes_sum, reporters)
+        highest = self.other_load.highest_total_watts(nodes_sum, reporters)
         if highest is None or metered > (1 + TOLERANCE_RATIO) * highest:
             return total  # a new load may also be on the feed without a meter
         return replace(total, assumed_watts=highest)

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from esnode.power.measure.node_estimate.history import DrawHistory
 from esnode.power.measure.node_estimate.likelihood import SLOPE, SLOPE_ERROR
-from esnode.power.measure.node_estimate.timing import _CANDIDATES, _candidate_means
+from esnode.power.measure.node_estimate.timing import CANDIDATES, candidate_means
 
 _DURATION_SECONDS = 700.0
 """The longest window, and time for the main fit to recover."""
@@ -87,7 +87,7 @@ class _Hypothesis:
 
         A change is expected to be about as large as `first_watts`, the history's first sample.
         """
-        lag, window = _CANDIDATES[self.candidate]
+        lag, window = CANDIDATES[self.candidate]
         before_ratio = (lag + window - known_seconds - self.change_seconds) / (window or 1)
         # The regression explains y, the reading less the usual slope, by the devices' draw x and
         # by u, the part of the meter's window that lies before the change, in watts.
@@ -147,10 +147,10 @@ class EarlierLoad:
         self._history = history
         self._start_seconds = history.start_seconds
         self._due_seconds = -inf
-        self._hypotheses = [_Hypothesis(index, inf) for index in range(len(_CANDIDATES))]
+        self._hypotheses = [_Hypothesis(index, inf) for index in range(len(CANDIDATES))]
         self._hypotheses += [
             _Hypothesis(index, ratio * (lag + window))
-            for index, (lag, window) in enumerate(_CANDIDATES)
+            for index, (lag, window) in enumerate(CANDIDATES)
             if lag + window >= _SLOW_SECONDS
             for ratio in _CHANGE_RATIOS
         ]
@@ -169,7 +169,7 @@ class EarlierLoad:
         known_seconds = at_seconds - self._start_seconds
         first_watts = max(1.0, self._history.first_watts)
         self._due_seconds = at_seconds + max(_SPACING_SECONDS, _SPACING_RATIO * known_seconds)
-        means = _candidate_means(self._history, at_seconds, None)
+        means = candidate_means(self._history, at_seconds, None)
         for hypothesis in self._hypotheses:
             hypothesis.add(watts, means[hypothesis.candidate], known_seconds, first_watts)
         best = max(hypothesis.line.score for hypothesis in self._hypotheses)

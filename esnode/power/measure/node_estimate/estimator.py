@@ -40,7 +40,7 @@ from esnode.power.measure.node_estimate.present_value import (
     PresentValue,
 )
 from esnode.power.measure.node_estimate.shown_draw import shown_watts
-from esnode.power.measure.node_estimate.timing import _PERIOD_SECONDS_MAX, LEAD_SECONDS, MeterTiming
+from esnode.power.measure.node_estimate.timing import LEAD_SECONDS, PERIOD_SECONDS_MAX, MeterTiming
 
 _POINTS_MAX = 150
 """The readings that are retained, to fit again when the noise turns out to be different."""
@@ -403,7 +403,7 @@ class DrawEstimator:
     def _may_predate_start(self, now: float) -> bool:
         """Whether the meter is so slow that its value may describe a load before the history."""
         if (interval := self.timing.shortest_interval_seconds) is not None:
-            return interval > _PERIOD_SECONDS_MAX
+            return interval > PERIOD_SECONDS_MAX
         return self.timing.changed_seconds < self._rose_seconds < now - ANSWER_SECONDS
 
 

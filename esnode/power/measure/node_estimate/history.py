@@ -7,7 +7,7 @@ _RETAINED_SECONDS = 720.0
 """Longer than the slowest meter's period, window and lag together."""
 _SAMPLE_SECONDS_MIN = 0.2
 """A snapshot can repeat the previous one's readings."""
-_GAP_SECONDS_MAX = 20.0
+GAP_SECONDS_MAX = 20.0
 """The draw during a longer gap is unknown."""
 _THROTTLED_RATIO = 0.9
 """Devices that draw this much of their limits follow a higher limit at once."""
@@ -40,7 +40,7 @@ class DrawHistory:
         seconds = self._seconds
         joules = 0.0
         peak = watts
-        if seconds and at_seconds - seconds[-1] > _GAP_SECONDS_MAX:
+        if seconds and at_seconds - seconds[-1] > GAP_SECONDS_MAX:
             self._drop(len(seconds))
         if seconds:
             elapsed = at_seconds - seconds[-1]

@@ -15,7 +15,7 @@ from esnode.power.measure.node_estimate.likelihood import SLOPE, log_likelihood
 
 LEAD_SECONDS = 1
 """GPUs report an average, so an instantaneous meter can be this far ahead of them."""
-_CANDIDATES = (
+CANDIDATES = (
     (-LEAD_SECONDS, 0),
     *((lag, window) for window in (0, 1, 2, 3, 5, 7, 10) for lag in (0, 1, 2, 3, 4, 6, 10, 15, 30)),
     *((lag, window) for window in (15, 20, 30, 45, 60) for lag in (0, 2, 5, 10, 20)),
@@ -23,7 +23,7 @@ _CANDIDATES = (
     *((60, window) for window in (0, 10, 60)),
 )
 """(lag, window) in seconds."""
-_OFFSETS = sorted({offset for lag, window in _CANDIDATES for offset in (lag, lag + window)})
+_OFFSETS = sorted({offset for lag, window in CANDIDATES for offset in (lag, lag + window)})
 _SCORE_MIN = -25.0
 """The lowest log odds against the best candidate, so that a mistake can be undone."""
 _PLAUSIBLE_SCORE = -7.0
@@ -34,7 +34,7 @@ _GRID_RATIO = 0.1
 """The true timing can lie this far from the nearest candidate."""
 _USUAL_PERIOD_SECONDS = 12.0
 """Until the period is known, an unchanged value counts again after this long."""
-_PERIOD_SECONDS_MAX = 65.0
+PERIOD_SECONDS_MAX = 65.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,11 +54,11 @@ class MeterTiming:
     """The refresh period, lag and averaging window of one meter.
 
     `is_new` learns the period from the times at which the value changes. `match` learns the lag and
-    the window: it keeps a score, the log odds against the best, for each of `_CANDIDATES`.
+    the window: it keeps a score, the log odds against the best, for each of `CANDIDATES`.
     """
 
     def __init__(self) -> None:
-        self._scores = [0.0] * len(_CANDIDATES)
+        self._scores = [0.0] * len(CANDIDATES)
         self._intervals: deque[float] = deque(maxlen=9)
         """The latest times between two changes of the value."""
         self._watts: float | None = None
@@ -118,7 +118,7 @@ class MeterTiming:
             wait = 1.5 * shortest + 1 if is_bounded else _USUAL_PERIOD_SECONDS
             if at_seconds - self._counted_seconds < wait:
                 return False
-            self._is_steady |= at_seconds - self.changed_seconds > _PERIOD_SECONDS_MAX
+            self._is_steady |= at_seconds - self.changed_seconds > PERIOD_SECONDS_MAX
         self._counted_seconds = at_seconds
         return True
 
@@ -144,7 +144,7 @@ class MeterTiming:
         # A measured draw anchors the line: a range's ends are extrapolated, and may never occur.
         anchor = history.mean_watts(steadiest_at + LEAD_SECONDS, 0)
         rows = {
-            at: _candidate_means(history, at, anchor + (watts - steadiest) / SLOPE)
+            at: candidate_means(history, at, anchor + (watts - steadiest) / SLOPE)
             for at, watts in readings
         }
         # One series per candidate. Many are equal, so each distinct one is scored once.
@@ -160,7 +160,7 @@ class MeterTiming:
 
         `implied` is the devices' draw that would explain the reading, and its variance.
         """
-        means = _candidate_means(history, at_seconds, implied[0] if implied else None)
+        means = candidate_means(history, at_seconds, implied[0] if implied else None)
         if implied is not None:
             self._score_candidates(means, *implied)
         return self._weighted_match(history, at_seconds, means)
@@ -175,7 +175,7 @@ class MeterTiming:
         squares_sum = 0.0
         reach = 0.0
         unknown = 0.0
-        for score, mean, (lag, window) in zip(self._scores, means, _CANDIDATES, strict=True):
+        for score, mean, (lag, window) in zip(self._scores, means, CANDIDATES, strict=True):
             if score > 2 * _PLAUSIBLE_SCORE:
                 weight = exp(score)
                 total += weight
@@ -187,7 +187,7 @@ class MeterTiming:
 
         # The true timing lies between the candidates, which adds an error of its own.
         best = self._scores.index(0.0)
-        lag, window = _CANDIDATES[best]
+        lag, window = CANDIDATES[best]
         stretch = 1 + _GRID_RATIO
         off_grid = history.mean_watts(at_seconds - lag * stretch, window * stretch) - means[best]
         later = history.mean_watts(at_seconds - lag + LEAD_SECONDS, window)
@@ -219,17 +219,17 @@ class MeterTiming:
         self._scores = [max(_SCORE_MIN, score - best) for score in scores]
         plausible = [
             candidate
-            for score, candidate in zip(self._scores, _CANDIDATES, strict=True)
+            for score, candidate in zip(self._scores, CANDIDATES, strict=True)
             if score > _PLAUSIBLE_SCORE
         ]
         self.longest_seconds = max(lag + window for lag, window in plausible)
-        lag, window = _CANDIDATES[scores.index(best)]
+        lag, window = CANDIDATES[scores.index(best)]
         delays = [other_lag + other_window / 2 for other_lag, other_window in plausible]
         is_known = max(delays) - min(delays) <= 4 + (lag + window / 2) / 2
         self.delay_seconds = max(0.0, lag + window / 2) if is_known else None
 
 
-def _candidate_means(
+def candidate_means(
     history: DrawHistory, at_seconds: float, implied_watts: float | None
 ) -> list[float]:
     """Return the devices' draw over each candidate's period."""
@@ -239,7 +239,7 @@ def _candidate_means(
         draws[offset], joules[offset] = history.at(at_seconds - offset)
     means = [
         (joules[lag] - joules[lag + window]) / window if window else draws[lag]
-        for lag, window in _CANDIDATES
+        for lag, window in CANDIDATES
     ]
     if implied_watts is not None:
         # The first candidate is an instantaneous meter, which may have seen any draw in this range.

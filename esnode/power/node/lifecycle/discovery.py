@@ -68,7 +68,7 @@ class DeviceDiscovery:
         if self._boot_gpus is None:
             self._boot_gpus = await self._ranges_file.load()
             if self._boot_gpus.boot_id == self._deps.read_boot_id():
-                writer.devices._inherit_gpus(self._boot_gpus.ranges)
+                writer.devices.inherit_gpus(self._boot_gpus.ranges)
         count = len(writer.devices.names)
         was_unsettable = bool(self.unsettable_reason)
         absent = await writer.discover()
@@ -92,7 +92,7 @@ class DeviceDiscovery:
         """Store the GPUs' ranges while a budget applies. Without the file, a node fails closed."""
         if writer.is_any_missing or not self._deps.rack_state.domain_configs:
             return
-        ranges = tuple(entry for entry in writer.devices._ranges.values() if entry.kind == "gpu")
+        ranges = tuple(entry for entry in writer.devices.ranges.values() if entry.kind == "gpu")
         found = _BootGpus(boot_id=self._deps.read_boot_id(), ranges=ranges)
         if found != self._boot_gpus:
             self._boot_gpus = found

@@ -18,7 +18,7 @@ from esnode.base.state_file import StateFile
 from esnode.base.thread_pools import thread_pool
 from esnode.model.readings.snapshot import NodePower
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
-from esnode.power.measure.node_estimate.history import _GAP_SECONDS_MAX
+from esnode.power.measure.node_estimate.history import GAP_SECONDS_MAX
 from esnode.power.measure.node_meter_check import MeterInput, NodeMeterCheck
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 
@@ -84,9 +84,9 @@ def resume(tracker: NodeDrawTracker, history: MeterHistory, boot_id: str, now: f
     if not (history.readings and boot_id and history.boot_id == boot_id):
         return False
     last_seconds = history.readings[-1].at_seconds
-    if not 0 <= now - last_seconds <= _GAP_SECONDS_MAX:
+    if not 0 <= now - last_seconds <= GAP_SECONDS_MAX:
         return False
-    tracker.resumes_until_seconds = last_seconds + _GAP_SECONDS_MAX
+    tracker.resumes_until_seconds = last_seconds + GAP_SECONDS_MAX
     return True
 
 
@@ -100,7 +100,7 @@ def replayed(history: MeterHistory) -> NodeMeterCheck:
 def adopt(tracker: NodeDrawTracker, check: NodeMeterCheck) -> None:
     """Continue with `check`, after the readings that this agent has taken meanwhile."""
     taken = tracker.meter.recent
-    if not taken or taken[0].now - check.recent[-1].now <= _GAP_SECONDS_MAX:
+    if not taken or taken[0].now - check.recent[-1].now <= GAP_SECONDS_MAX:
         check.replay(taken)
         check.inherit(tracker.meter.held_values)
         tracker.meter = check

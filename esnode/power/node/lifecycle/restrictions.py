@@ -63,15 +63,15 @@ async def keep_restrictions(
             "a learned reserve or an emergency throttle from before this start may be lost: "
             f"{file.error}"
         )
-    deps._cuts_ppm.update(stored.cuts_ppm)
-    deps.meters._restore(stored.meters)
+    deps.cuts_ppm.update(stored.cuts_ppm)
+    deps.meters.restore(stored.meters)
     tracker = deps.demand_estimator.tracker
     tracker.meter.inherit(stored.node_meter_values)
     tracker.rack_share.meter.inherit(stored.rack_meter_values)
     if stored.clock is not None:
-        deps.rack_state._limit_clock.restore(stored.clock, boot_id)
-    if stored.node and deps._meter_settings.issuperset(stored.node.meter_settings):
-        deps._supply_faults = deps._supply_faults or stored.node.supplies
+        deps.rack_state.limit_clock.restore(stored.clock, boot_id)
+    if stored.node and deps.meter_settings.issuperset(stored.node.meter_settings):
+        deps.supply_faults = deps.supply_faults or stored.node.supplies
         if chassis and stored.node.reserve:
             chassis.inherit_reserve(stored.node.reserve)
     elif stored.node:
@@ -84,13 +84,13 @@ async def keep_restrictions(
     while True:
         await next_snapshot(1.0)
         if deps.facts.budget is Budget.NONE:
-            deps._cuts_ppm.clear()
+            deps.cuts_ppm.clear()
             present = Restrictions()
         elif deps.facts.budget is Budget.GOVERNED and deps.rack_state.domain_configs:
             present = Restrictions(
-                cuts_ppm={key: ppm for key, ppm in deps._cuts_ppm.items() if ppm},
-                clock=deps.rack_state._limit_clock.memory(boot_id),
-                meters=deps.meters._memory(),
+                cuts_ppm={key: ppm for key, ppm in deps.cuts_ppm.items() if ppm},
+                clock=deps.rack_state.limit_clock.memory(boot_id),
+                meters=deps.meters.memory(),
             )
         else:
             # The agent does not know its budgets yet, so the file knows better.
@@ -110,12 +110,12 @@ async def keep_restrictions(
 
 def _node_findings(deps: PowerDependencies, chassis: NodeChassis | None) -> NodeFindings | None:
     reserve = chassis.learned_reserve() if chassis else None
-    if reserve is None and deps._supply_faults is None:
+    if reserve is None and deps.supply_faults is None:
         return None
     return NodeFindings(
-        meter_settings=tuple(sorted(deps._meter_settings)),
+        meter_settings=tuple(sorted(deps.meter_settings)),
         reserve=reserve,
-        supplies=deps._supply_faults,
+        supplies=deps.supply_faults,
     )
 
 

@@ -9,7 +9,7 @@ from cluster.power.enforcement_grade import (
 from cluster.power.gangs import gang_name
 from cluster.power.ledger.commands import Slot
 from cluster.power.ledger.domain_config import DomainConfig
-from cluster.power.limit_schedule import _cap_levels
+from cluster.power.limit_schedule import cap_levels
 from cluster.power.rebalancing import ROW_ALIVE_SECONDS
 from cluster.power.regulator import BudgetControl
 from cluster.power.units import watts_of
@@ -190,7 +190,7 @@ def value_of_shares(status: PowerStatus, config: DomainConfig) -> int:
     """Return what all shares are worth now, under any temporary limit."""
     limits = status.limits
     now = status.unix_seconds
-    lowest = min(_cap_levels(limits, config.budget_watts, now, now).values(), default=None)
+    lowest = min(cap_levels(limits, config.budget_watts, now, now).values(), default=None)
     return config.version.watts if lowest is None else config.layout.shared_watts(lowest)
 
 

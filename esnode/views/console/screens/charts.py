@@ -15,7 +15,7 @@ from esnode.model.documents.cluster import RackStatus
 from esnode.model.documents.status import NodeStatus
 from esnode.model.routes.node import HISTORY
 from esnode.views.console.panels import Chart
-from esnode.views.console.screens.common import _draw_of, overloaded_racks, watts_of
+from esnode.views.console.screens.common import draw_of, overloaded_racks, watts_of
 from esnode.views.console.store import CLUSTER, STATUS, Query, Store, View
 from esnode.views.console.theme import GREEN, SERIES
 from esnode.views.text.cluster_text import STALE_AFTER_SECONDS, figure, find, long_watts
@@ -210,7 +210,7 @@ def _shown_racks(store: Store) -> list[RackStatus]:
 
 def sample_power(store: Store, row: Row, limit: str) -> list[list[float | None]]:
     """Record a rack's or a node's draw and its `budget` or `cap`, and return both series."""
-    draw = _draw_of(row)
+    draw = draw_of(row)
     is_stale = (draw["age_seconds"] or 0) > STALE_AFTER_SECONDS
     return [
         store.sample(CLUSTER, f"draw {row['id']}", None if is_stale else draw["value"]),

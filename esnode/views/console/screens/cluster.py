@@ -10,9 +10,9 @@ from esnode.views.console.intents import Route, RowKey, RunCommand, Subject
 from esnode.views.console.panels import Fact, Facts, Message, Page
 from esnode.views.console.screens import charts, gpu, jobs
 from esnode.views.console.screens.common import (
-    _draw_of,
     alert_levels,
     cap_ignorers,
+    draw_of,
     overloaded_racks,
     watts_of,
 )
@@ -98,7 +98,7 @@ def _power_bar(row: Row, *, is_over: bool) -> Graphic:
     cap = watts_of(row, "cap")
     is_silent = row["state"] in (*UNREACHABLE_STATES, "dark")
     scale = watts_of(row, "budget") or watts_of(row, "limit") or cap
-    return bar(None if is_silent else _draw_of(row)["value"], cap, scale, RED if is_over else GREEN)
+    return bar(None if is_silent else draw_of(row)["value"], cap, scale, RED if is_over else GREEN)
 
 
 def page(view: View) -> Page:

@@ -12,7 +12,7 @@ from esnode.views.console.screens import charts
 from esnode.views.console.screens import heat as _heat
 from esnode.views.console.screens.cluster import open_node
 from esnode.views.console.screens.common import cap_ignorers, few
-from esnode.views.console.store import _CLUSTER_GPUS, CLUSTER, Unavailable, View
+from esnode.views.console.store import CLUSTER, CLUSTER_GPUS, Unavailable, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import GREEN, RED, level_of
 from esnode.views.text.free_gpus import state_word
@@ -25,9 +25,9 @@ _COLUMNS = [
 
 def page(view: View) -> Page:
     """The GPUs of all nodes, with their jobs."""
-    document = view.read_slowly(_CLUSTER_GPUS)
+    document = view.read_slowly(CLUSTER_GPUS)
     if not document:
-        raise Unavailable(view.why_missing(_CLUSTER_GPUS))
+        raise Unavailable(view.why_missing(CLUSTER_GPUS))
     gpus = document["gpus"]
     scale = max((gpu["cap_watts"] or gpu["power_watts"] or 0 for gpu in gpus), default=0)
     # Reversed, so that the worst alert of a GPU is entered last and stays.

@@ -27,7 +27,7 @@ def watts_of(row: Row, name: str) -> float | None:
     return watts
 
 
-def _draw_of(row: Row) -> Quantity:
+def draw_of(row: Row) -> Quantity:
     """Return the draw of a node, or the total draw of a rack or the cluster."""
     if "nodes" in row:
         return cast("RackStatus", row)["power"]["total_draw_watts"]

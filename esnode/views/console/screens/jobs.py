@@ -37,11 +37,11 @@ from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.gpu_names import named_gpus
 from esnode.views.text.jobs import (
     SHORT,
-    _speed_notes,
     cluster_job_columns,
     job_reason,
     job_state,
     missing_jobs,
+    speed_notes,
 )
 from esnode.views.text.queue import fold_sweeps, queue_columns, time_left_columns
 
@@ -139,7 +139,7 @@ def job_table(view: View, node: str | None = None) -> Table[AnyJob]:
     if listing := view.read_slowly(CLUSTER_JOBS):
         rows += (job for job in listing["jobs"] if node in (None, job["node"]))
         sources = [source for source in listing["nodes"] if node in (None, source["node"])]
-        notes = [*missing_jobs(sources), *_speed_notes(listing["jobs"])]
+        notes = [*missing_jobs(sources), *speed_notes(listing["jobs"])]
     why_missing = view.why_missing(CLUSTER_JOBS)
     entry = view.store.entries[CLUSTER_JOBS]
     # Without the cluster's list, show the jobs of the connected node.

@@ -29,7 +29,7 @@ from esnode.views.console.screens.cluster import open_node
 from esnode.views.console.screens.common import cap_ignorers, few, overloaded_racks, watts_of
 from esnode.views.console.screens.heat import is_hot
 from esnode.views.console.screens.site import site_tables
-from esnode.views.console.store import _CLUSTER_GPUS, CLUSTER, POWER, STATUS, Document, Query, View
+from esnode.views.console.store import CLUSTER, CLUSTER_GPUS, POWER, STATUS, Document, Query, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import Line, marked, span
 from esnode.views.text import fields
@@ -40,9 +40,9 @@ from esnode.views.text.node_power import limit_author, limit_fault
 from esnode.views.text.power import (
     GRADE_WORDS,
     STATE_WORDS,
-    _usable_prefix,
     headroom_parts,
     state_of_slot,
+    usable_prefix,
 )
 from esnode.views.text.text import number
 from esnode.views.text.verdict import power_text, protection_level, work_lines
@@ -152,7 +152,7 @@ def _cluster_gpus(view: View) -> dict[str, Row]:
     counts = cluster["cluster"]["nodes"]
     if counts["alive"] + counts["degraded"] + counts["suspect"] > _GPU_DETAIL_NODES_MAX:
         return {}
-    return {gpu["uuid"]: gpu for gpu in view.get(_CLUSTER_GPUS).get("gpus", ())}
+    return {gpu["uuid"]: gpu for gpu in view.get(CLUSTER_GPUS).get("gpus", ())}
 
 
 def _level(row: Row) -> str:
@@ -372,7 +372,7 @@ def _summary(view: View, rack: str) -> Facts:
     facts.append((bar_label, partial(_shares, budget, is_legend=False)))
     facts.append(("", partial(_shares, budget, is_legend=True)))
     if not view.is_narrow:
-        facts += _headroom_facts(budget)
+        facts += headroom_facts(budget)
     facts += _meter_facts(view)
     facts += [("Alarm", marked(alarm, "critical")) for alarm in budget["alarms"][:2]]
 
@@ -407,10 +407,11 @@ def _peak_facts(budget: DomainStatus) -> Iterator[Fact]:
         yield "Peak", f"{peak:,} W, {budget['guarantee_reason']}"
 
 
-def _headroom_facts(budget: DomainStatus) -> Iterator[Fact]:
+def headroom_facts(budget: DomainStatus) -> Iterator[Fact]:
+    """Yield a budget's usable headroom, and what the rest is reserved for."""
     if parts := headroom_parts(budget):
         (_, usable_watts, _), *reserved = parts
-        usable = f"usable {_usable_prefix(budget.get('verdict'))}{usable_watts:,} W"
+        usable = f"usable {usable_prefix(budget.get('verdict'))}{usable_watts:,} W"
         reserves = [f"{name} {watts:,} W" for name, watts, _ in reserved]
         yield "Headroom", usable + (f"; reserved: {', '.join(reserves)}" if reserves else "")
 

@@ -11,9 +11,9 @@ from esnode.views.text import fields
 from esnode.views.text.columns import ALWAYS, Row
 from esnode.views.text.site_tree import indented_name, needs_attention, notes_of, overview_rows
 
-_COLUMNS = (
+COLUMNS = (
     replace(fields.text("DOMAIN", "name", keeps=ALWAYS), write=lambda row, _: row["name"]),
-    fields._draw_column(),
+    fields.draw_column(),
     fields.watts("CAPS", "caps_watts", keeps=1),
     fields.watts("BUDGET", "budget_watts"),
     fields.text("GRADE", "grade", keeps=2),
@@ -30,7 +30,7 @@ def site_tables(view: View) -> list[Table]:
     ]
     table: Table = Table(
         "Rows and feeds",
-        _COLUMNS,
+        COLUMNS,
         rows,
         level=lambda row: "critical" if row["is_bad"] else "",
         graphics={"■ DRAW □ CAP": _bar},

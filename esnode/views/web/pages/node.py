@@ -11,7 +11,7 @@ from esnode.insights.history.minutes import series
 from esnode.model.documents.cluster import MemberStatus
 from esnode.power.forecast import record
 from esnode.views.text.cluster_text import find, long_watts
-from esnode.views.text.columns import _is_silent
+from esnode.views.text.columns import is_silent_row
 from esnode.views.text.queue import fold_sweeps
 from esnode.views.web.charts import Chart, Line, time_chart
 from esnode.views.web.gpu_charts import gpu_charts, history_of, percent_text, read_node_history
@@ -39,7 +39,7 @@ async def read(scene: Scene) -> None:
         partial(scene.read_work, member["rack"] if member else ""),
         partial(scene.read_events, node=name),
     ]
-    if member is None or not _is_silent(member):
+    if member is None or not is_silent_row(member):
         reads.append(partial(read_node_history, scene, name, *_HOST_SERIES.values()))
     await together(*reads)
 
@@ -52,13 +52,13 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         raise NotFound(f"There is no node named {name} here.")
     gpus = [gpu for gpu in scene.gpus if gpu["node_name"] == name]
     jobs = [job for job in scene.jobs if job["node_name"] == name]
-    is_silent = member is not None and _is_silent(member)
+    is_silent = member is not None and is_silent_row(member)
     charts = []
     if not is_silent:
         charts = [
             _power_chart(scene, trends, member),
             *gpu_charts(scene, trends, gpus),
-            _host_chart(scene, trends, member),
+            host_chart(scene, trends, member),
         ]
     shown, more_counts = fold_sweeps(jobs)
     return {
@@ -83,7 +83,7 @@ def _find(scene: Scene) -> MemberStatus | None:
     """
     nodes = scene.cluster["nodes"] if scene.cluster else ()
     named = (node for node in nodes if node["name"] == scene.address.subject)
-    return min(named, key=_is_silent, default=None)
+    return min(named, key=is_silent_row, default=None)
 
 
 def _power_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> Chart:
@@ -101,7 +101,8 @@ def _power_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> C
     return time_chart("Node power", lines, long_watts, source_note(scene, history), scene.clock)
 
 
-def _host_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> Chart:
+def host_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> Chart:
+    """Chart a node's CPU and memory use."""
     history = history_of(scene, *_HOST_SERIES.values())
     present = {
         series.HOST_CPU: find(member, "cpu_utilization_ratio", "value"),

@@ -33,7 +33,7 @@ from esnode.views.web.scene import NotFound, Scene, together
 from esnode.views.web.trends import Trends, source_note, stored_series
 
 _JOBS_MAX = 25
-_METRICS = (record._RACK_DRAW, record._RACK_CAPS, record.BUDGET, record._RACK_PEAK)
+_METRICS = (record.RACK_DRAW, record.RACK_CAPS, record.BUDGET, record.RACK_PEAK)
 _MINUTE_METRICS = (series.MINUTE_DRAW, series.PARTIAL_DRAW, series.BOUND, series.PEAK)
 _WEEK_LIFETIME_SECONDS = 30.0
 
@@ -154,16 +154,16 @@ def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
     draw = verdict["draw_watts"]
     whole, part = (draw, None) if verdict["is_draw_complete"] else (None, draw)
     lines = [
-        line("Draw", "draw", (record._RACK_DRAW, series.MINUTE_DRAW), whole),
+        line("Draw", "draw", (record.RACK_DRAW, series.MINUTE_DRAW), whole),
         line("Draw of the reporting nodes", "gpu1", (series.PARTIAL_DRAW,), part),
-        line("Caps", "caps", (record._RACK_CAPS,), verdict["caps_watts"]),
+        line("Caps", "caps", (record.RACK_CAPS,), verdict["caps_watts"]),
         line(
             "Limit" if verdict["limit_watts"] else "Budget",
             "budget",
             (record.BUDGET, series.BOUND),
             min(bounds, default=None),
         ),
-        line("Peak", "peak", (record._RACK_PEAK, series.PEAK), verdict["peak_watts"]),
+        line("Peak", "peak", (record.RACK_PEAK, series.PEAK), verdict["peak_watts"]),
     ]
     if history and history["series"] and not is_fine:  # the minute history has no caps
         lines = [line for line in lines if line.style != "caps"]

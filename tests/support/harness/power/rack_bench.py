@@ -45,7 +45,7 @@ class Server:
             may_open=True,
             actuator=Actuator(maximum_watts=MAXIMUM_WATTS, is_gate_open=False, now=now),
             signer=ledger_bench.SIGNERS[ledger_bench.IDS.index(node_id)],
-            verifier=ledger_bench._KEYS,
+            verifier=ledger_bench.KEYS,
             public_key_of=ledger_bench.PUBLIC_KEYS.get,
             rng=random.Random(node_id),
         )
@@ -120,11 +120,11 @@ class RackBench:
         servers = self._connected()
         reports = [report for server in servers for report in server.power.rows(self.now)]
         draws = {
-            server.node_id: (server.power._regulation.pooled_draw_watts, self.now)
+            server.node_id: (server.power.regulation.pooled_draw_watts, self.now)
             for server in servers
         }
         for server in servers:
-            server.power._record_draws(draws)
+            server.power.record_draws(draws)
             self.perform(server, server.power.handle_reports(reports, self.now))
 
     def _connected(self):

@@ -34,8 +34,8 @@ trade.
 """
 NOW = 100.0
 
-_KEYS = KeyedHashKeyring()
-SIGNERS = [_KEYS.new_signer(random.Random(number).randbytes) for number in range(5)]
+KEYS = KeyedHashKeyring()
+SIGNERS = [KEYS.new_signer(random.Random(number).randbytes) for number in range(5)]
 IDS = [NodeId.of_public_key(signer.public_key) for signer in SIGNERS]
 A, B, C, D, E = IDS
 PUBLIC_KEYS = {node_id: signer.public_key for node_id, signer in zip(IDS, SIGNERS, strict=True)}
@@ -138,7 +138,7 @@ class BenchNode:
         self.ledger = Ledger(
             state=state,
             signer=SIGNERS[IDS.index(node_id)],
-            verifier=_KEYS,
+            verifier=KEYS,
             public_key_of=PUBLIC_KEYS.get,
             rng=random.Random(1),
             may_open=may_found,

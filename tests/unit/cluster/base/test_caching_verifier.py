@@ -2,7 +2,7 @@
 size.
 """
 
-from cluster.base.signatures import _CACHE_MAX, CachingVerifier
+from cluster.base.signatures import CACHE_MAX, CachingVerifier
 
 
 class CountingVerifier:
@@ -20,10 +20,10 @@ def test_results_are_reused_until_the_cache_overflows():
     def verify(number: int) -> None:
         assert not cache.verify(public_key=b"key", signature=b"forged", message=b"%d" % number)
 
-    for number in (*range(_CACHE_MAX), 0):
+    for number in (*range(CACHE_MAX), 0):
         verify(number)
-    assert counting.count == _CACHE_MAX
-    verify(_CACHE_MAX)
+    assert counting.count == CACHE_MAX
+    verify(CACHE_MAX)
     verify(0)
 
-    assert counting.count == _CACHE_MAX + 2
+    assert counting.count == CACHE_MAX + 2

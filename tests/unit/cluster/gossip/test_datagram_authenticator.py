@@ -13,8 +13,8 @@ from cluster.base.fields import DecodeError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.gossip.envelope import (
-    _SOURCES_MAX,
     PAYLOAD_BYTES_MAX,
+    SOURCES_MAX,
     DatagramAuthenticator,
     DropReason,
     Envelope,
@@ -134,10 +134,10 @@ def test_unknown_sender_is_not_anchored(authenticator):
 
 
 def test_forgeries_from_ever_new_addresses_cannot_grow_the_table_of_sources(authenticator):
-    for port in range(1, 2 * _SOURCES_MAX):
+    for port in range(1, 2 * SOURCES_MAX):
         authenticator.verify(lambda: False, Address(f"10.0.0.2:{port}"), now=port)
 
-    assert len(authenticator._unfamiliar) == _SOURCES_MAX
+    assert len(authenticator._unfamiliar) == SOURCES_MAX
 
 
 def test_summary_with_an_invalid_rack_is_a_decode_error():

@@ -31,7 +31,7 @@ from cluster.power.ledger.commands import (
 from cluster.power.ledger.domain_config import domain_configs_of, read_domain_configs
 from cluster.power.units import SHARES_TOTAL
 from esnode.power.budgets.cuts import budgets_before_cuts
-from esnode.sdk.base.log import _verify
+from esnode.sdk.base.log import verified_log_of
 from tests.support.builders.identities import NOW
 from tests.support.builders.rosters import RosterBuilder, roster_of
 from tests.support.examples import examples
@@ -219,7 +219,7 @@ def test_records_beyond_the_marks_of_a_request_are_not_sent_again():
 
 def test_long_log_is_verified_once_and_syncs_only_the_difference(monkeypatch):
     log = TwoRackLog()
-    monkeypatch.setattr("cluster.base.signatures._CACHE_MAX", 8)
+    monkeypatch.setattr("cluster.base.signatures.CACHE_MAX", 8)
     log.sign(budget(R01, 9000))
     for hour in range(1100):
         log.sign(budget(R01, 1000 + hour))
@@ -238,7 +238,7 @@ def test_long_log_is_verified_once_and_syncs_only_the_difference(monkeypatch):
     assert (
         len(log.roster.operator_records(request.marks, request.digests)) == 257
     )  # and one old block
-    assert _verify(log.records, log.lab.keys.authority) == log.roster.log
+    assert verified_log_of(log.records, log.lab.keys.authority) == log.roster.log
     assert len(checks) < 10
     versions = domain_configs_of(log.roster.log)[R01].budgets
     assert (len(versions), versions[0].watts) == (258, 8900)
@@ -249,6 +249,6 @@ def test_command_accepts_no_forged_record_before_another_signature():
     forged = [replace(log.sign(budget(R01, watts)), signature=bytes(64)) for watts in (8000, 9000)]
     last = log.sign(budget(R02, 1000), by_authority=True)
 
-    verified = _verify([*log.records[:3], *forged, last], log.lab.keys.authority)
+    verified = verified_log_of([*log.records[:3], *forged, last], log.lab.keys.authority)
 
     assert verified.records == tuple(log.records[:3])

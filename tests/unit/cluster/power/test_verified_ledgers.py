@@ -24,11 +24,11 @@ def started(verified):
         may_open=False,
         actuator=Actuator(maximum_watts=1000, is_gate_open=False, now=NOW),
         signer=ledger_bench.SIGNERS[0],
-        verifier=ledger_bench._KEYS,
+        verifier=ledger_bench.KEYS,
         public_key_of=ledger_bench.PUBLIC_KEYS.get,
         rng=random.Random(1),
     )
-    power._continue_from(verified)
+    power.continue_from(verified)
     power.start(NOW)
     power.handle_poll(0, NOW)
     return power
@@ -38,7 +38,7 @@ def test_unchanged_ledger_raises_the_cap_and_is_passed_on():
     power = started([STATE])
 
     assert power._target_watts(NOW) == 500
-    assert power._verified_ledgers() == [STATE]
+    assert power.verified_ledgers() == [STATE]
 
 
 @pytest.mark.parametrize("verified", [[], [replace(STATE, out_sequences={B: 1})]])
@@ -46,7 +46,7 @@ def test_unverified_or_restored_ledger_keeps_the_first_cap(verified):
     power = started(verified)
 
     assert power._target_watts(NOW) == 0
-    assert power._verified_ledgers() == []
+    assert power.verified_ledgers() == []
 
 
 def test_restored_memory_ends_the_trust():
@@ -56,7 +56,7 @@ def test_restored_memory_ends_the_trust():
     power.handle_write_result(0, NOW)
 
     assert power._target_watts(NOW) == 0
-    assert power._verified_ledgers() == []
+    assert power.verified_ledgers() == []
 
 
 def test_disputed_ledger_is_not_passed_on():
@@ -65,4 +65,4 @@ def test_disputed_ledger_is_not_passed_on():
     power._domains[DOMAIN_ID].ledger._rollback_detector.check_credit(B, 1)
 
     assert power._target_watts(NOW) == 0
-    assert power._verified_ledgers() == []
+    assert power.verified_ledgers() == []

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.status.conditions import Severity
 from esnode.agent.api.status import is_healthy
-from esnode.jobs.cluster.queries.gpu_listing import _unidentified_count
+from esnode.jobs.cluster.queries.gpu_listing import unidentified_count
 from esnode.model.readings.events import GpuFault
 from esnode.model.readings.gpu import GpuInventory
 from esnode.model.readings.host import Absence
@@ -180,7 +180,7 @@ def test_gpu_lost_before_the_start_fails_the_listing_unless_it_is_ignored(tmp_pa
 
     agent.tick(inventory=GpuInventory(driver="nvml", lost=(Absence(what="gpu:1", reason="lost"),)))
 
-    assert _unidentified_count(agent.snapshot) == count
+    assert unidentified_count(agent.snapshot) == count
 
 
 def test_ignored_collector_does_not_hide_another_one(tmp_path):

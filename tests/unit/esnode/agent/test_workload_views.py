@@ -12,7 +12,7 @@ from esnode.control.policy.job_limit_plan import plan_limits
 from esnode.insights.accounting.meter import UsageMeter
 from esnode.insights.accounting.sources import UsageSources
 from esnode.insights.aiops.engine import Engine
-from esnode.jobs.cluster.evacuation.drain_plan import _plan_local
+from esnode.jobs.cluster.evacuation.drain_plan import plan_local
 from esnode.jobs.cluster.queries.listing_wire import decode_job_list, encode_job_list
 from esnode.jobs.inventory.scheduler_jobs import SchedulerJob
 from esnode.model.readings.gpu import GpuProcess, ProcessOwner
@@ -124,7 +124,7 @@ async def views(agent):
     """
     node = agent.node
     migration = node.migration
-    steps = await _plan_local(migration.scheduler, migration.plan_scheduler_drain)
+    steps = await plan_local(migration.scheduler, migration.plan_scheduler_drain)
     jobs, _ = decode_job_list(encode_job_list(*migration.listing.own_jobs(is_all=False)))
     local = [view.job.name for view in node.work.views()]
     local += [other.owner.display_name for other in node.work.others.now]

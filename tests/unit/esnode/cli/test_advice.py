@@ -9,8 +9,8 @@ from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
 from esnode.cli import cli
-from esnode.jobs.cluster.queue.cluster_scheduler import _describe_full_nodes, _summarize_refusals
-from esnode.jobs.placement.rules.filters import _GpuRefusal, _too_few
+from esnode.jobs.cluster.queue.cluster_scheduler import describe_full_nodes, summarize_refusals
+from esnode.jobs.placement.rules.filters import GpuRefusal, too_few
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.views.text.budget_advice import budget_advice
 from tests.support.builders.power_documents import slot_document
@@ -65,18 +65,18 @@ def test_largest_reserve_wins():
 
 
 def allocated(job):
-    return _GpuRefusal(f"is allocated to {job}", is_allocated=True)
+    return GpuRefusal(f"is allocated to {job}", is_allocated=True)
 
 
 def test_busy_nodes_do_not_hide_the_reasons_of_other_nodes():
     request = ResourceRequest(job="j", gpu_count=2)
     reasons = {
-        f"n{at}": _too_few(request, at % 2, [allocated(name)] * 2).line
+        f"n{at}": too_few(request, at % 2, [allocated(name)] * 2).line
         for at, name in enumerate(("alpha", "beta", "gamma"), 1)
     }
     reasons |= dict.fromkeys(("n4", "n5"), "jobs are not allowed")
 
-    assert _summarize_refusals(reasons) == (
+    assert summarize_refusals(reasons) == (
         "n4, n5: jobs are not allowed; n1, n2, n3: busy with other jobs"
     )
 
@@ -85,22 +85,22 @@ def test_reasons_that_differ_only_in_figures_hide_no_other_reason():
     reasons = {f"n{at}": f"has {at} GiB free" for at in range(1, 4)}
     reasons |= {"n4": "draining", "n5": "no answer", "n6": "unknown user"}
 
-    assert _summarize_refusals(reasons) == (
+    assert summarize_refusals(reasons) == (
         "n1, n2, n3: has 1 GiB free (figures of n1); n4: draining; n5: no answer; n6: unknown user"
     )
 
 
 def test_allocated_gpus_do_not_hide_a_faulty_one():
-    reasons = [*(allocated(f"job{at}") for at in range(7)), _GpuRefusal("does not answer")]
+    reasons = [*(allocated(f"job{at}") for at in range(7)), GpuRefusal("does not answer")]
 
-    refusal = _too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons)
+    refusal = too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons)
 
     assert refusal.line.endswith("7 are allocated to 7 jobs, 1 does not answer")
 
 
 def test_full_nodes_are_summed_up_unless_one_has_another_reason():
     def refusal(*reasons):
-        return _too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons).line
+        return too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons).line
 
     full = {
         "n1": refusal(allocated("a"), allocated("b")),
@@ -108,9 +108,9 @@ def test_full_nodes_are_summed_up_unless_one_has_another_reason():
     }
 
     assert full["n2"].endswith("8 are allocated to 8 jobs")
-    assert _describe_full_nodes(full) == "all 10 GPUs of 2 nodes are allocated"
-    assert not _describe_full_nodes(
-        full | {"n3": refusal(allocated("a"), _GpuRefusal("is used by x"))}
+    assert describe_full_nodes(full) == "all 10 GPUs of 2 nodes are allocated"
+    assert not describe_full_nodes(
+        full | {"n3": refusal(allocated("a"), GpuRefusal("is used by x"))}
     )
 
 

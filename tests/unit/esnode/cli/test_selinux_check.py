@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from esnode.base.state_dir import StateDirectory
-from esnode.cli.checks import _check_selinux
+from esnode.cli.checks import check_selinux
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ def test_domain_of_the_running_agent_is_judged(tmp_path, context, enforce, state
 
     with closing(StateDirectory(tmp_path / "state")) as state:
         state.announce(["http://127.0.0.1:1"], "1")
-        checks = list(_check_selinux(state.path, tmp_path, tmp_path))
+        checks = list(check_selinux(state.path, tmp_path, tmp_path))
 
     assert [check.state for check in checks] == states
-    assert not list(_check_selinux(state.path, tmp_path, tmp_path))
+    assert not list(check_selinux(state.path, tmp_path, tmp_path))

@@ -2,7 +2,7 @@
 kind of alert.
 """
 
-from esnode.cli.why_place import _alert_lines
+from esnode.cli.why_place import alert_lines
 
 
 def alert(node, collector):
@@ -21,13 +21,13 @@ def alert(node, collector):
 def test_alerts_of_one_kind_share_a_line():
     alerts = [alert(node, f"c{number}") for node in ("n1", "n2", "n3") for number in range(6)]
 
-    (line,) = _alert_lines(alerts)
+    (line,) = alert_lines(alerts)
 
     assert line.startswith("warning: n[1-3]: Collector c0 fails")
     assert "17 more like this" in line
 
 
 def test_single_alert_keeps_its_text_and_remedy():
-    assert _alert_lines([alert("n1", "gpu")]) == [
+    assert alert_lines([alert("n1", "gpu")]) == [
         "warning: n1: Collector gpu fails. Run `esnode status` on n1."
     ]

@@ -7,13 +7,13 @@ import pytest
 
 from esnode.base.inputs.errors import BadValue
 from esnode.config.meter_points import parse_mapping, parse_oid
-from esnode.config.meters import _names
+from esnode.config.meters import parse_names
 
 
 @pytest.mark.parametrize("nodes", ["gpu-01 gpu-02", ["gpu-*"], ["gpu-[01-04]"], "gpu-[1,2]"])
 def test_node_pattern_is_refused(nodes):
     with pytest.raises(BadValue, match="list each node"):
-        _names(nodes)
+        parse_names(nodes)
 
 
 def test_ambiguous_scale_is_refused():

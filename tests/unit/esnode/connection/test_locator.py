@@ -87,7 +87,7 @@ def own_folder(tmp_path, monkeypatch):
     (tmp_path / "system").mkdir()
     (tmp_path / "system/agent.sock").touch()
     monkeypatch.setattr(
-        import_module("esnode.config.load"), "_SYSTEM_STATE_DIR", tmp_path / "system"
+        import_module("esnode.config.load"), "SYSTEM_STATE_DIR", tmp_path / "system"
     )
     monkeypatch.setattr("cluster.base.system.user_id", lambda: 1000)
     StateDirectory(tmp_path / "esnode").close()
@@ -130,7 +130,7 @@ def test_stopped_agent_with_state_stays_selected_and_the_error_names_the_other(
 
 def test_reads_find_an_agent_in_the_default_folder_on_another_port(tmp_path, monkeypatch):
     folder = tmp_path / "esnode"
-    monkeypatch.setattr(import_module("esnode.config.load"), "_SYSTEM_STATE_DIR", folder)
+    monkeypatch.setattr(import_module("esnode.config.load"), "SYSTEM_STATE_DIR", folder)
     (tmp_path / "empty.toml").touch()
     environment = {"XDG_STATE_HOME": str(tmp_path), "ESNODE_CONFIG": str(tmp_path / "empty.toml")}
 

@@ -12,9 +12,9 @@ import pytest
 from cluster.base.structs import replace
 from cluster.migration.policy import NodeConditions
 from cluster.status.conditions import Condition
-from esnode.agent.api.events import _why_unusable
-from esnode.agent.assembly.migration import _excluded_gpus
-from esnode.cli.status import _problem_lines
+from esnode.agent.api.events import why_unusable
+from esnode.agent.assembly.migration import excluded_gpus
+from esnode.cli.status import problem_lines
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.schedulers.decisions import drain_reason
 from esnode.control.schedulers.health import NodeHealth
@@ -188,7 +188,7 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
 
     reason = drain_reason(health.conditions, drain)
     assert (reason and reason.cause) == cause
-    assert bool(_excluded_gpus(monitor)) is is_excluded
+    assert bool(excluded_gpus(monitor)) is is_excluded
 
 
 @pytest.mark.parametrize(
@@ -230,8 +230,8 @@ def test_unusable_gpu_is_unhealthy_in_every_view(snapshot):
 
     assert (state.gpu_count, state.gpu_healthy_count, state.gpu_busy_count) == (1, 0, 0)
     assert [row["state"] for row in lister._own_rows()] == ["faulty"]
-    assert _why_unusable(snapshot, "gpu-1").startswith("the driver")
-    assert not _why_unusable(snapshot, "GPU-2")
+    assert why_unusable(snapshot, "gpu-1").startswith("the driver")
+    assert not why_unusable(snapshot, "GPU-2")
     on_it, elsewhere = (SimpleNamespace(gpus=(gpu,), is_live=True) for gpu in ("GPU-1", "GPU-2"))
     assert lost_gpus(on_it, snapshot).startswith("GPU-1 is faulty: the driver")
     assert not lost_gpus(elsewhere, snapshot)
@@ -250,7 +250,7 @@ def test_status_names_the_gpu_and_the_brake_once(monkeypatch):
         conditions=[{"kind": "power_brake", "severity": "warning", "text": "brake"}],
     )
 
-    text = " ".join(_problem_lines(document, lambda line, _: line))
+    text = " ".join(problem_lines(document, lambda line, _: line))
 
     assert [text.count(word) for word in ("GPU-1", "-i GPU-1", "brake")] == [1, 1, 1]
 

@@ -8,9 +8,9 @@ import pytest
 from cluster.base.members import MemberState
 from cluster.status.conditions import KIND_TRAITS, Condition, Severity
 from cluster.status.model import RackBudgetSummary
-from esnode.cli.cluster.alerts import _render
+from esnode.cli.cluster.alerts import render
 from esnode.federation.status.document import ReportedNodeState
-from esnode.sdk.alerts import _NEXT_STEPS, _alert, _importance, list_alerts, standalone_alerts
+from esnode.sdk.alerts import NEXT_STEPS, importance, list_alerts, make_alert, standalone_alerts
 from esnode.views.text.cluster_text import plain
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.builders.identities import NOW
@@ -102,7 +102,7 @@ def test_serious_condition_has_an_alert_rule_or_a_reason_for_none():
 def test_nodes_with_the_same_alert_share_a_line_and_a_next_step():
     alerts = alerts_of(Condition.of("power_brake"), Condition.of("emergency_throttle"))
 
-    assert _render(alerts, [], plain).splitlines() == [
+    assert render(alerts, [], plain).splitlines() == [
         "SEVERITY  WHERE      AGE  ALERT",
         "warning   n2,n3      60s  The power brake slows a GPU",
         "                          Next: Check the power supplies and feeds of n2. Repeat for n3.",
@@ -118,14 +118,14 @@ def test_nodes_with_the_same_alert_share_a_line_and_a_next_step():
 @pytest.mark.parametrize("code", ["rack-over-budget", "power-budget-exceeded", "power-limit-unmet"])
 def test_overload_ranks_above_a_dead_node_and_a_dark_rack(code):
     codes = ("gpu-fault", "node-failed", "rack-dark", code)
-    alerts = [_alert("critical", one, None, "r01", "", "", 0.0) for one in codes]
-    assert min(alerts, key=_importance)["code"] == code
+    alerts = [make_alert("critical", one, None, "r01", "", "", 0.0) for one in codes]
+    assert min(alerts, key=importance)["code"] == code
 
 
 def test_every_command_in_a_next_step_exists():
     manual = (REPOSITORY / "docs/cli.md").read_text()
     headings = set(re.findall(r"^#+ `?(esnode[a-z -]*?)`?$", manual, re.MULTILINE))
-    commands = set(re.findall(r"`(esnode(?: [a-z]+)+)", " ".join(_NEXT_STEPS.values())))
+    commands = set(re.findall(r"`(esnode(?: [a-z]+)+)", " ".join(NEXT_STEPS.values())))
 
     assert len(commands) > 10
     assert commands - headings == set()

@@ -13,7 +13,7 @@ from cluster.status.model import NodeState, RackBudgetSummary, RackState, Total
 from esnode.federation.status.document import (
     RemoteView,
     ReportedNodeState,
-    _versions,
+    count_versions,
     disagreements,
 )
 from esnode.federation.status.rows import rack_state
@@ -300,7 +300,7 @@ def test_versions_are_listed_in_the_order_of_their_releases() -> None:
         for version in ("0.10.0", "0.9.0", "0.10.0")
     ]
 
-    assert list(_versions(rows, ()).items()) == [("0.9.0", 1), ("0.10.0", 2)]
+    assert list(count_versions(rows, ()).items()) == [("0.9.0", 1), ("0.10.0", 2)]
 
 
 def test_expiry_without_an_issuer_is_no_warning() -> None:

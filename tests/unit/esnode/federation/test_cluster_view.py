@@ -10,7 +10,7 @@ from cluster.base.ids import NodeName, RackId
 from cluster.base.members import MemberState
 from cluster.status.report import NodeReport, encode_report
 from esnode.federation.rack_reader import DETAIL_SECONDS
-from esnode.federation.stats import _state_ages
+from esnode.federation.stats import state_ages
 from esnode.federation.view import VIEWS_SECONDS, ClusterView
 from tests.support.builders.asked_host import AskedHost, place, report
 from tests.support.builders.cluster_known import R01, R02, known, member, node_id
@@ -148,7 +148,7 @@ def test_reimaged_rack_peer_has_one_series() -> None:
     new = replace(member(3), name=NodeName("n2"), state_age_seconds=0.5)
     gossip = known(old, new, member(4), member(5, rack=R02)).view.gossip
 
-    assert _state_ages(member for member in gossip.members if member.rack == R01) == (
+    assert state_ages(member for member in gossip.members if member.rack == R01) == (
         (("n2",), 0.5),
         (("n4",), None),
     )

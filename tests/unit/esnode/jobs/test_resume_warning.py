@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.cli.jobs.views import _facts
+from esnode.cli.jobs.views import job_facts
 from esnode.jobs.document import JobView, describe_job
 from esnode.jobs.inventory.pace import Training
 from esnode.jobs.model.spec_parser import spec_of
@@ -50,6 +50,6 @@ def test_later_start_without_its_resume_arguments_is_shown(attempt, added, is_wa
     job = replace(JobTable([submitted(), starting()]).get(JOB), spec=spec, attempt=attempt)
     seen = AttemptStatus(is_supervised=True, is_running=True, is_ended=False, added_arguments=added)
 
-    facts = _facts(describe_job(JobView(job=job, seen=seen)))
+    facts = job_facts(describe_job(JobView(job=job, seen=seen)))
 
     assert ("matched no checkpoint" in str(facts)) == is_warned

@@ -7,9 +7,9 @@ assumes.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.power.capacity_verdict import NAMES, _growth, recommendation
+from esnode.cli.power.capacity_verdict import NAMES, growth, recommendation
 from esnode.cli.power.preview_advice import breaker_note, compute_bound_note, site_limit_warnings
-from esnode.cli.power.slowdown import _compared
+from esnode.cli.power.slowdown import compared
 from esnode.jobs.placement.rules.job_curve import job_curve
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.forecast.domain_part import Setting, rack_part
@@ -17,12 +17,12 @@ from esnode.power.forecast.forecast import forecast
 from esnode.power.forecast.model import MeterLine
 from esnode.sdk.forecast.capacity_document import describe_capacity
 from esnode.sdk.forecast.demand import (
+    Node,
     NodeReading,
-    _meter_line,
-    _Node,
-    _read_present,
-    _reading,
     known_demands,
+    meter_line,
+    read_present,
+    reading_of_node,
 )
 from esnode.sdk.forecast.predictions import describe_effect
 from tests.support.builders.capacity_nodes import layout, node
@@ -99,15 +99,15 @@ def test_full_load_is_unknown_and_not_idle_while_limits_cannot_move():
     setting = Setting(layout(OWN), 1250)
     pinned = replace(node(70), highest_watts=node(70).lowest_watts)
 
-    assert _compared(forecast(setting, {OWN: pinned}).at_full_load(), None)[0] == "unknown"
+    assert compared(forecast(setting, {OWN: pinned}).at_full_load(), None)[0] == "unknown"
 
 
 def test_present_load_is_called_idle_only_if_no_gpu_has_work():
     setting = Setting(layout(OWN), 1250)
     pinned = replace(node(700), highest_watts=node(700).lowest_watts)
 
-    assert _compared(forecast(setting, {OWN: pinned}), None)[0] == "unknown"
-    assert _compared(forecast(setting, {OWN: node(70)}), None)[0] == "idle"
+    assert compared(forecast(setting, {OWN: pinned}), None)[0] == "unknown"
+    assert compared(forecast(setting, {OWN: node(70)}), None)[0] == "idle"
 
 
 @pytest.mark.parametrize("gossiped_watts", [800, 1400, 2000])
@@ -119,10 +119,10 @@ def test_meter_line_pairs_the_gpus_draw_with_the_nodes_draw_of_the_same_moment(g
     machine = InventoryNode(
         node_id=OWN, name="n1", rack="r01", state="alive", draw_watts=gossiped_watts
     )
-    read = _Node(machine=machine, get=lambda *_, **__: power)
-    _read_present(read)
+    read = Node(machine=machine, get=lambda *_, **__: power)
+    read_present(read)
 
-    line = _meter_line(read)
+    line = meter_line(read)
 
     assert line.base_watts + 600 * line.slope == pytest.approx(1400)
 
@@ -133,10 +133,10 @@ def test_gpu_that_cannot_reach_its_lowest_limit_gets_the_same_watts_from_a_cap(l
     gpu |= {"minimum_watts": 200, "maximum_watts": 700, "lowest_draw_watts": lowest_draw_watts}
     cap = {"lowest_watts": 800 + (lowest_draw_watts or 200), "highest_watts": 1500}
     machine = InventoryNode(node_id=OWN, name="n1", rack="r01", state="alive")
-    read = _Node(machine=machine, get=lambda *_, **__: {"cap": cap, "devices": [gpu]})
-    _read_present(read)
+    read = Node(machine=machine, get=lambda *_, **__: {"cap": cap, "devices": [gpu]})
+    read_present(read)
 
-    demand = _reading(read, [0]).demand
+    demand = reading_of_node(read, [0]).demand
 
     assert demand.lowest_watts - demand.gpus[0].lowest_watts == 800
 
@@ -147,10 +147,10 @@ def test_forecast_expects_no_joint_bursts_from_an_agent_without_pooling(version,
     gpu |= {"minimum_watts": 200, "maximum_watts": 700}
     cap = {"lowest_watts": 1000, "highest_watts": 1500}
     machine = InventoryNode(node_id=OWN, name="n1", rack="r01", state="alive", version=version)
-    read = _Node(machine=machine, get=lambda *_, **__: {"cap": cap, "devices": [gpu]})
-    _read_present(read)
+    read = Node(machine=machine, get=lambda *_, **__: {"cap": cap, "devices": [gpu]})
+    read_present(read)
 
-    assert _reading(read, [0]).demand.may_burst is may_burst
+    assert reading_of_node(read, [0]).demand.may_burst is may_burst
 
 
 def test_advised_peak_ends_the_warning():
@@ -258,7 +258,7 @@ def test_full_rack_says_whether_its_present_nodes_reach_the_target(speed, text):
     row = {f"{method}_speed_ratio": speed for method in NAMES} | {"peak_speed_ratio": None}
     outlook = {"added_nodes": {"strict": 0}, "growth_speed_ratio": 0.98, "rows": [row]}
 
-    assert text in next(_growth(outlook))
+    assert text in next(growth(outlook))
 
 
 @pytest.mark.parametrize(("is_full", "draw_ratio"), [(False, None), (True, 1.0)])

@@ -83,7 +83,7 @@ async def crashed(tmp_path, monkeypatch):
         agent = await Agent(tmp_path).start(nursery)
         agent.devices.rest.set_learned(1200)
         faulty = snapshot_with(IpmiReading(supplies=(FAILED,)))
-        agent.deps._supply_faults = latest_supply_faults(None, faulty)
+        agent.deps.supply_faults = latest_supply_faults(None, faulty)
         await agent.wait_until_stored("1200")
         nursery.cancel_scope.cancel()
     return tmp_path
@@ -152,11 +152,11 @@ async def test_reserve_waits_for_a_late_driver(crashed, nursery):
 
 async def test_reload_that_replaces_the_meter_discards_its_findings(crashed, nursery):
     agent = await Agent(crashed).start(nursery)
-    assert agent.deps._supply_faults.supplies == (FAILED,)
+    assert agent.deps.supply_faults.supplies == (FAILED,)
 
     agent.controller.set_meter_settings(frozenset({"bmc Total_Power", "hwmon"}))
 
-    assert (agent.devices.chassis.rest_watts, agent.deps._supply_faults) == (600, None)
+    assert (agent.devices.chassis.rest_watts, agent.deps.supply_faults) == (600, None)
     await agent.wait_until_stored('"node": null')
 
 

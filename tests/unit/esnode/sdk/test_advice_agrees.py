@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.forecast.demand import _fit_settled_meter
+from esnode.power.forecast.demand import fit_settled_meter
 from esnode.sdk.forecast.capacity_document import describe_capacity
 from esnode.sdk.forecast.strict_budget import strict_advice, strict_cost
 from tests.unit.esnode.sdk.test_stated_errors import IDS, STRICT, readings
@@ -90,7 +90,7 @@ def test_late_meter_is_fitted_to_the_mean_of_a_load_that_keeps_changing():
         for second in range(0, 360, 5)
     }
 
-    base_watts, slope = _fit_settled_meter(pairs, 5600)
+    base_watts, slope = fit_settled_meter(pairs, 5600)
 
     assert base_watts + slope * 4075 == pytest.approx(2500 + 1.06 * 4075, rel=0.01)
 
@@ -99,6 +99,6 @@ def test_late_meter_is_fitted_to_the_mean_of_a_load_that_keeps_changing():
 def test_short_record_of_a_steady_load_is_fitted_without_the_late_meters_first_readings(seconds):
     pairs = {1000 * second: (522, 392 if second < 10 else 875) for second in range(0, seconds, 5)}
 
-    base_watts, slope = _fit_settled_meter(pairs, 700)
+    base_watts, slope = fit_settled_meter(pairs, 700)
 
     assert base_watts + slope * 522 == pytest.approx(875)

@@ -6,9 +6,9 @@ It also names the two ways to regain speed, a calibration and a peak, and when e
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.power.capacity_screen import _render_summary, render_capacity
+from esnode.cli.power.capacity_screen import render_capacity, render_summary
 from esnode.power.forecast.calibration import OtherDraw
-from esnode.power.forecast.demand import _fit_settled_meter
+from esnode.power.forecast.demand import fit_settled_meter
 from esnode.power.forecast.domain_part import Setting
 from esnode.power.forecast.model import MeterLine
 from esnode.power.forecast.outlook import unused_reserve_watts
@@ -115,7 +115,7 @@ def test_capacity_names_the_ways_out_where_a_peak_only_ties():
     document = describe_capacity("r01", STRICT.layout, 2700, None, readings(), None)
 
     assert document["outlook"]["recommendation"]["method"] is None
-    for text in (_render_summary(document), render_capacity(document)):
+    for text in (render_summary(document), render_capacity(document)):
         assert "- Calibrate" in text
         assert "- Allow a peak" in text
 
@@ -139,6 +139,6 @@ def test_meter_is_fitted_without_the_ramp_of_the_fans():
     idle = {1000 * second: (560, 1450 + 1.25 * 560) for second in range(0, 300, 5)}
     busy = {1000 * (300 + second): (5600, node_watts(second)) for second in range(0, 90, 5)}
 
-    base_watts, slope = _fit_settled_meter(idle | busy, 5600)
+    base_watts, slope = fit_settled_meter(idle | busy, 5600)
 
     assert base_watts + slope * 5600 == pytest.approx(8450, rel=0.01)

@@ -65,7 +65,7 @@ def test_genesis_with_too_many_slots_is_refused(domain_id, count):
 
 
 @pytest.mark.parametrize(
-    ("domain_id", "outbox"), [(RACK, transfers.OUTBOX_MAX), (ROW, transfers._LARGE_OUTBOX_MAX)]
+    ("domain_id", "outbox"), [(RACK, transfers.OUTBOX_MAX), (ROW, transfers.LARGE_OUTBOX_MAX)]
 )
 def test_largest_ledger_can_retire_a_node(domain_id, outbox):
     members, epoch = tuple(NODES[: slots_max(domain_id)]), Epoch(1000, 1000)

@@ -22,9 +22,9 @@ from esnode.agent.alerts.tracker import (
 )
 from esnode.agent.api.metrics import answer_metrics
 from esnode.agent.api.snapshot_cache import SnapshotCache
-from esnode.agent.insights import _make_cluster_alerts
+from esnode.agent.insights import make_cluster_alerts
 from esnode.config import Config
-from esnode.control.alerts.delivery import _make_receivers
+from esnode.control.alerts.delivery import make_receivers
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from tests.support.builders.cluster_known import R02, describe_cluster, known, member
 
@@ -83,7 +83,7 @@ class Receiver:
     def __init__(self, site):
         self._site, self.is_alertmanager = site, site.is_alertmanager
 
-    async def _deliver_some(self, batch):
+    async def deliver_some(self, batch):
         self._site.received += batch if self._site.is_receiver_up else []
         return len(batch) if self._site.is_receiver_up else 0, None
 
@@ -291,7 +291,7 @@ def test_isolated_node_sends_one_alert_and_resolves_nothing_of_others():
 )
 def test_upgrade_sends_nothing_new_to_a_site_with_an_alertmanager(settings):
     config = Config(**settings)
-    assert _make_cluster_alerts(config, _make_receivers(config), None, None, None) is None
+    assert make_cluster_alerts(config, make_receivers(config), None, None, None) is None
 
 
 @pytest.mark.parametrize(
@@ -308,9 +308,9 @@ async def test_upgrade_leaves_the_alerts_of_a_scraped_agent_to_prometheus(
     cache = SnapshotCache(run_id="run")
     cache.latest = SimpleNamespace(exposition=SimpleNamespace(body=lambda **_: b""))
     config = Config(alert_webhook_url=(URL,), cluster_alerts=mode)
-    alerts = _make_cluster_alerts(
+    alerts = make_cluster_alerts(
         config,
-        _make_receivers(config),
+        make_receivers(config),
         cache,
         SimpleNamespace(rpc_handlers={}, incarnation_of=None),
         None,

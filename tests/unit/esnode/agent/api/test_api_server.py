@@ -10,7 +10,7 @@ import trio
 from esnode.agent.api.connection import Client
 from esnode.agent.api.metrics import with_metrics
 from esnode.agent.api.node import make_app
-from esnode.agent.api.server import Server, _client_key
+from esnode.agent.api.server import Server, client_key
 from esnode.agent.api.snapshot_cache import SnapshotCache
 from esnode.agent.api.web import Receive, Scope, Send
 from tests.support.builders.boards import standalone_cluster_parts
@@ -115,4 +115,4 @@ async def test_client_with_most_connections_loses_one_even_a_stream() -> None:
     ],
 )
 def test_clients_are_grouped_by_address(one: Client, other: Client, is_same: bool) -> None:
-    assert (_client_key(one) == _client_key(other)) is is_same
+    assert (client_key(one) == client_key(other)) is is_same

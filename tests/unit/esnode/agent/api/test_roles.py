@@ -37,7 +37,7 @@ def accounts(monkeypatch):
         return f"user{uid}"
 
     monkeypatch.setattr(os, "geteuid", lambda: ROOT)
-    monkeypatch.setattr(guard, "_is_member", is_member)
+    monkeypatch.setattr(guard, "is_member", is_member)
     monkeypatch.setattr(guard, "name_of", name_of)
     monkeypatch.setattr(requests, "name_of", name_of)
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from cluster.base.members import MemberState
 from cluster.status.work import NamedJob, WorkDigest
-from esnode.agent.api.negotiate import _wants_html
+from esnode.agent.api.negotiate import wants_html
 from esnode.base.clock import unix_seconds
 from esnode.federation.status.document import ReportedNodeState
 from esnode.insights.accounting.report import build_report
@@ -266,7 +266,7 @@ def test_any_query_is_a_known_page(query):
     ],
 )
 def test_only_a_client_that_asks_for_html_is_a_browser(accept, is_browser):
-    assert _wants_html(accept) is is_browser
+    assert wants_html(accept) is is_browser
 
 
 def test_agent_imports_nothing_of_the_view_until_a_browser_asks():

@@ -6,7 +6,7 @@ Listings accept that. Commands that change something refuse it, and state the no
 import pytest
 
 from esnode.base.inputs.host_names import nodes_of_host
-from esnode.cli.listings import _of_node, _of_nodes
+from esnode.cli.listings import of_node, of_nodes
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.node_lookup import find_machine
@@ -25,8 +25,8 @@ SPELLINGS = [
 @pytest.mark.parametrize(("text", "name"), [*SPELLINGS, ("gpu-08", "gpu-08")])
 def test_listings_find_the_only_matching_node(text, name):
     rows = [{"node_name": one} for one in NAMES]
-    jobs = _of_node({"nodes": [{"name": one} for one in NAMES], "jobs": rows}, text)
-    gpus = _of_nodes({"gpus": rows, "unreachable": {}}, [text])
+    jobs = of_node({"nodes": [{"name": one} for one in NAMES], "jobs": rows}, text)
+    gpus = of_nodes({"gpus": rows, "unreachable": {}}, [text])
 
     assert jobs["jobs"] == gpus["gpus"] == [{"node_name": name}]
 
@@ -34,7 +34,7 @@ def test_listings_find_the_only_matching_node(text, name):
 def test_unreachable_node_is_found_too():
     document = {"gpus": [], "unreachable": {"gpu-box": "timeout"}}
 
-    assert _of_nodes(document, ["gpu_box"])["unreachable"] == {"gpu-box": "timeout"}
+    assert of_nodes(document, ["gpu_box"])["unreachable"] == {"gpu-box": "timeout"}
 
 
 @pytest.mark.parametrize(("text", "name"), SPELLINGS)

@@ -294,7 +294,7 @@ def test_root_creates_a_cluster_in_the_stopped_services_default_folder(founded, 
         second = Machine(Path(folder) / "second")
         second.state.mkdir(mode=0o700)
         os.chown(second.state, 12345, 12345)
-        monkeypatch.setattr(import_module("esnode.config.load"), "_SYSTEM_STATE_DIR", second.state)
+        monkeypatch.setattr(import_module("esnode.config.load"), "SYSTEM_STATE_DIR", second.state)
 
         first = second.run("init", "other", "--name", "gpu-02", ESNODE_STATE_DIR=None)
         again = second.run("init", "other", "--name", "gpu-02", ESNODE_STATE_DIR=None)

@@ -5,7 +5,7 @@ from contextlib import redirect_stdout
 import pytest
 
 from esnode.cli.demo.cluster import DemoFailed
-from esnode.cli.demo.console import _TerminalBuffer
+from esnode.cli.demo.console import TerminalBuffer
 from esnode.cli.demo.tour import resumed_step
 from esnode.cli.shared.text import fitted
 
@@ -32,7 +32,7 @@ def test_job_that_does_not_resume_from_its_checkpoint_fails_the_demo(after):
 
 def test_output_held_behind_the_console_wraps_between_words(monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
-    with redirect_stdout(_TerminalBuffer()):
+    with redirect_stdout(TerminalBuffer()):
         lines = fitted("cooling " * 20).splitlines()
 
     assert max(map(len, lines)) <= 80

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from esnode.cli import cli
 from esnode.cli.jobs import cluster_jobs
-from esnode.cli.jobs.views import _state_with_reason
+from esnode.cli.jobs.views import state_with_reason
 from tests.support.fakes.agent_api import FakeAgent, fake_agent
 from tests.support.harness.cluster.cluster_machines import Machine, new_machine
 
@@ -101,7 +101,7 @@ def test_top_level_jobs_exits_1_if_a_node_is_missing(machine, agent, options, er
 
 def test_job_state_has_no_nested_parentheses():
     reason = "time limit of 0:00:20 reached (esnode)"
-    assert _state_with_reason({"state": "stopped", "reason": reason}) == f"stopped: {reason}"
+    assert state_with_reason({"state": "stopped", "reason": reason}) == f"stopped: {reason}"
 
 
 def test_terminal_shows_the_front_of_a_long_queue_and_each_users_first_job(monkeypatch):

@@ -27,6 +27,6 @@ def test_wait_reports_an_unreachable_agent_once(
     monkeypatch.setattr(submit, "fetch_job", fetch)
     monkeypatch.setattr(time, "sleep", pause)
 
-    submit._wait(Session(socket_endpoint(tmp_path / "absent")), {"id": "j"})
+    submit.wait(Session(socket_endpoint(tmp_path / "absent")), {"id": "j"})
 
     assert capsys.readouterr().err == "running ...\nthe agent does not answer ...\n"

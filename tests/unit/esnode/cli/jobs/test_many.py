@@ -43,7 +43,7 @@ def cancel(monkeypatch, capsys):
         monkeypatch.setattr(_many, "locate_job", locate)
         selector = _many.Selector(["*"], (), is_own=True, state=None, is_dry_run=False)
         with pytest.raises(click.exceptions.Exit) as ended:
-            _many._change(
+            _many.change_jobs(
                 click.Context(_many.priority), None, selector, send, "cancelled", as_json=False
             )
         out, err = capsys.readouterr()
@@ -126,7 +126,7 @@ def test_selection_goes_to_each_node_at_once_and_frees_no_gpu_early(monkeypatch,
     monkeypatch.setattr(_fetch, "fetch", fetch)
     selector = _many.Selector(["*"], (), is_own=True, state=None, is_dry_run=False)
 
-    _many._Sender(None, None, selector).change_by_node(jobs, {"cancel": "cancelled"})
+    _many.Sender(None, None, selector).change_by_node(jobs, {"cancel": "cancelled"})
 
     assert sent == requests
 

@@ -13,7 +13,7 @@ from esnode.cli import cli
 from esnode.cli.jobs.caller_environment import caller_environment, whole_environment
 from esnode.cli.jobs.options import apply_options, command_document
 from esnode.cli.jobs.sbatch import equivalent_options
-from esnode.jobs.supervisor.spawn import _execute
+from esnode.jobs.supervisor.spawn import execute
 
 BROKEN_SCRIPTS = [
     (b"#!/bin/sh\r\necho\r\n", "has Windows line ends"),
@@ -48,12 +48,12 @@ def test_broken_script_is_accepted_with_its_cause(folder, capsys, content, cause
 
     assert f"warning: ./go.sh {cause}" in capsys.readouterr().err
     with pytest.raises(OSError, match=f"the script {cause}"):
-        _execute(["go.sh"], {"PATH": str(folder)})
+        execute(["go.sh"], {"PATH": str(folder)})
 
 
 def test_missing_program_keeps_the_kernels_error():
     with pytest.raises(FileNotFoundError, match="No such file"):
-        _execute(["./absent"], {})
+        execute(["./absent"], {})
 
 
 @pytest.mark.parametrize(("content", "is_warned"), [(b"echo a\r\n", True), (b"echo a\n", False)])

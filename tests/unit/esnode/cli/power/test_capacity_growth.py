@@ -5,7 +5,7 @@ Its first sentence calls that a gain only if fixed GPU limits would allow fewer.
 
 import pytest
 
-from esnode.cli.power.capacity_verdict import _growth
+from esnode.cli.power.capacity_verdict import growth
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_added_nodes_are_compared_with_fixed_limits(fixed_count, comparison):
         "peak_watts": 31_200,
     }
 
-    (sentence,) = _growth(outlook)
+    (sentence,) = growth(outlook)
 
     assert sentence.startswith(f"{max(11, fixed_count)} more nodes fit")
     assert comparison in sentence

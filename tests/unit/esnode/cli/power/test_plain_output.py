@@ -5,9 +5,9 @@ Their JSON output must keep its old keys beside the newer, clearer ones.
 
 from types import SimpleNamespace
 
-from esnode.cli.jobs.routing import _lost_nodes
+from esnode.cli.jobs.routing import lost_nodes
 from esnode.cli.power.json_names import with_plainer_names
-from esnode.cli.power.recover_node import _outcome, _preview
+from esnode.cli.power.recover_node import recovery_outcome, recovery_preview
 from esnode.sdk.cluster.recovery import KnownNode
 
 
@@ -16,7 +16,7 @@ def test_only_the_preview_of_a_replacement_announces_a_gap_in_enforcement():
 
     def preview(replacement):
         step = SimpleNamespace(line="retire from rack:r01", replacement=replacement)
-        return _preview([dead], {dead: [step]}, [], {})
+        return recovery_preview([dead], {dead: [step]}, [], {})
 
     assert "shows as not enforced" in preview("n5")
     assert "shows as not enforced" not in preview(None)
@@ -36,7 +36,7 @@ def test_recover_says_when_a_job_is_only_queued():
     job = {"id": "0" * 26, "name": "a", "user": "ada", "to_name": "n2", "resumes_from": "start"}
     job |= {"is_recovered": True, "is_queued": True, "wait_reason": "needs 2 GPUs"}
 
-    outcome = _outcome([], [job], [], {})
+    outcome = recovery_outcome([], [job], [], {})
 
     assert outcome.endswith("on n2 and is queued, not running yet: needs 2 GPUs")
 
@@ -46,8 +46,8 @@ def test_logs_name_the_nodes_whose_output_is_missing():
         return {"node": node, "to_node": "", "to_name": "", "earlier_attempts": 0, **more}
 
     first = record("a", to_node="b", to_name="n2")
-    assert _lost_nodes([first, record("b", from_node="a", earlier_attempts=1)], {}) == ()
-    assert _lost_nodes([first, record("c", is_recovered=True)], {}) == ("n2",)
-    assert _lost_nodes([record("c", from_node="b", earlier_attempts=1)], {"b": "n2"}) == ("n2",)
-    assert _lost_nodes([record("c", from_node="b")], {"b": "n2"}) == ()  # it never ran there
-    assert "recovered" in _lost_nodes([record("c", is_recovered=True)], {})[0]
+    assert lost_nodes([first, record("b", from_node="a", earlier_attempts=1)], {}) == ()
+    assert lost_nodes([first, record("c", is_recovered=True)], {}) == ("n2",)
+    assert lost_nodes([record("c", from_node="b", earlier_attempts=1)], {"b": "n2"}) == ("n2",)
+    assert lost_nodes([record("c", from_node="b")], {"b": "n2"}) == ()  # it never ran there
+    assert "recovered" in lost_nodes([record("c", is_recovered=True)], {})[0]

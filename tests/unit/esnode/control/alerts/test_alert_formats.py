@@ -86,7 +86,7 @@ async def test_nothing_is_sent_before_retry_after_and_nothing_is_repeated(chat, 
     receiver = receiver_of(chat.url("discord"))
     batch = alerts(40)
 
-    accepted, _ = await receiver._deliver_some(batch)
+    accepted, _ = await receiver.deliver_some(batch)
     assert (0 < accepted < 40, receiver.error) == (True, "")
     mock_clock.jump(119)
     assert not await receiver.deliver(batch[accepted:])

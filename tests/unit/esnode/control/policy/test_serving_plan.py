@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from cluster.base.structs import replace
 from esnode.base.inputs.errors import BadValue
 from esnode.base.inputs.reserve import parse_reserve
-from esnode.control.policy.serving_plan import _short_hold_gpus, plan_reserves
+from esnode.control.policy.serving_plan import plan_reserves, short_hold_gpus
 from esnode.control.policy.serving_reserves import ServingReserves
 from esnode.control.schedulers.kubernetes.objects import job_of
 from esnode.control.schedulers.slurm.comments import parse_options, parse_reserve_option
@@ -123,7 +123,7 @@ def test_job_choice_precedes_the_node_setting_unless_that_is_off(setting, choice
 def test_off_shortens_the_hold_unless_another_job_shares_the_gpu(setting, choices, expected):
     workloads = [scheduled(f"j{at}", *choice) for at, choice in enumerate(choices)]
 
-    assert _short_hold_gpus(node(scraped(LLAMACPP), TRAINING), workloads, setting) == expected
+    assert short_hold_gpus(node(scraped(LLAMACPP), TRAINING), workloads, setting) == expected
 
 
 def test_server_that_misses_scrapes_keeps_its_reserve_for_two_minutes():

@@ -8,8 +8,8 @@ from contextlib import closing
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.report import _csv
-from esnode.cli.why import _latency_line
+from esnode.cli.report import report_csv
+from esnode.cli.why import latency_line
 from esnode.insights.accounting.meter import UsageMeter
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.store import FILE_NAME, UsageStore
@@ -64,7 +64,7 @@ def test_report_and_why_show_latency_beside_capped_time_across_a_gap_and_a_resta
 
     report = build_report(UsageQuery(), [("n1", "r1", store.page(UsageQuery(), "USD"))], {}, START)
 
-    assert _latency_line(report["rows"][0]) == (
+    assert latency_line(report["rows"][0]) == (
         "7 reports a mean of 1,000 ms to the first token. Its GPUs were capped for 50% of the time."
     )
     header, (row, total), _ = usage_table(report)
@@ -72,7 +72,7 @@ def test_report_and_why_show_latency_beside_capped_time_across_a_gap_and_a_resta
     assert [one[at : at + 2] for one in (header, row, total)] == [
         ["TTFT MS", "TPOT MS"], ["1,000", "-"], ["-", "-"],
     ]  # fmt: skip
-    assert _csv(report).splitlines()[1].split(",")[19:21] == ["1.0", ""]
+    assert report_csv(report).splitlines()[1].split(",")[19:21] == ["1.0", ""]
 
 
 def test_usage_file_stays_usable_for_agents_without_latency_columns(tmp_path):

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from esnode.agent.api.minute_history import MinuteHistoryApi, _Options
+from esnode.agent.api.minute_history import MinuteHistoryApi, Options
 from esnode.config import Config
 from esnode.insights.history.minutes import highest, series
 from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
@@ -48,7 +48,7 @@ class Rack:
         return {record["bound"]: record for record in await self.api._highest_draws()}
 
     async def points(self, metric, seconds):
-        (found, *_) = (await self.api._series(_Options(metric=metric, seconds=seconds)))["series"]
+        (found, *_) = (await self.api._series(Options(metric=metric, seconds=seconds)))["series"]
         return [value for _, value in found["points"]]
 
 
@@ -103,7 +103,7 @@ async def test_draw_without_a_node_is_kept_apart_as_a_lower_bound(rack):
 async def test_first_minute_has_no_record_and_no_error(rack):
     rack.play([2000] * 30)
 
-    document = await rack.api._series(_Options())
+    document = await rack.api._series(Options())
     assert (document["series"], document["recording_error"]) == ([], None)
     assert not rack.recorder.folder.exists()
 

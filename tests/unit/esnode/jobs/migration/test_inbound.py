@@ -13,7 +13,7 @@ from cluster.migration import messages
 from cluster.migration.commands import WorkloadCommands
 from cluster.migration.destination import TTL_SECONDS, Progress
 from cluster.migration.ownership import OwnershipToken, digest_of, sign_ownership_token
-from esnode.agent.assembly.migration import _inbound
+from esnode.agent.assembly.migration import build_inbound
 from esnode.federation.peers import PeerNode
 from esnode.jobs.migration import admission
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused
@@ -58,7 +58,7 @@ class Destination:
         receiver = SimpleNamespace(
             staging=self, fetch=self.fetches.append, progress_of=lambda digest: Progress()
         )
-        self.inbound = _inbound(
+        self.inbound = build_inbound(
             agent.node.config,
             self.work,
             self.scheduler,
@@ -183,7 +183,7 @@ async def test_capacity_says_why_a_users_job_would_not_start(node):
     assert await node.gate_reason() == "no cap"
     assert "blocked on the node: no cap" in await node.reserve()
     assert "does not exist" in await node.gate_reason(uid=7)
-    assert node.admission._unknown_users() == ["user 7"]
+    assert node.admission.unknown_users() == ["user 7"]
     await node.work.shut_down()
     assert "shutting down" in await node.gate_reason(uid=7)
 
@@ -314,6 +314,6 @@ async def test_results_of_the_latest_checks_are_kept(node, monkeypatch):
 
     for uid in (1, 2, 3):
         await node.gate_reason(uid)
-    assert node.admission._unknown_users() == ["user 1", "user 2"]
+    assert node.admission.unknown_users() == ["user 1", "user 2"]
     assert "lookup" in node.admission.why_not_as(Owner(uid=1, gid=1))
     assert "does not exist" in node.admission.why_not_as(Owner(uid=2, gid=2))

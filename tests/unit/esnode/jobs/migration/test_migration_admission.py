@@ -131,9 +131,9 @@ async def test_user_without_an_account_is_reported_until_it_exists_or_an_hour_pa
 
     await offer_job(1)
     await offer_job(2)
-    assert admission._unknown_users() == ["user1", "user2"]
+    assert admission.unknown_users() == ["user1", "user2"]
     accounts[1] = "user1"
     await offer_job(1)
-    assert admission._unknown_users() == ["user2"]
+    assert admission.unknown_users() == ["user2"]
     now[0] += 3601
-    assert admission._unknown_users() == []
+    assert admission.unknown_users() == []

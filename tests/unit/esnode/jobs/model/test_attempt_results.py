@@ -6,7 +6,7 @@ Both facts survive a stop, and a migration to another node.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.why import _job_line, _needs_reason
+from esnode.cli.why import job_line, needs_reason
 from esnode.jobs.cluster.queries.listing_wire import (
     decode_job_list,
     describe_listed,
@@ -20,7 +20,7 @@ from esnode.jobs.model.outcome import attempt_end_record
 from esnode.jobs.model.records import Resumed, StopPurpose, decode_record, encode_record
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.process.adapters import AttemptStatus
-from esnode.jobs.process.runner import _end_of
+from esnode.jobs.process.runner import end_of
 from tests.support.builders import job_records as records
 from tests.support.builders.job_records import JOB, NOW, SPEC
 
@@ -42,7 +42,7 @@ def after_attempt(spec=SPEC, *, stop=None, history=None, exit_code=0, **observed
         **observed,
     )
     job = table.get(JOB)
-    record = attempt_end_record(job, _end_of(status, job), now_unix_seconds=NOW)
+    record = attempt_end_record(job, end_of(status, job), now_unix_seconds=NOW)
     table.apply(decode_record(encode_record(record)))
     return JobTable(table.snapshot_records(NOW))
 
@@ -66,9 +66,9 @@ def test_job_that_lost_a_process_fails_despite_its_exit_code(is_killed, is_of_0_
     (from_peer,), _ = decode_job_list(encode_job_list([listed(JobView(job=table.get(JOB)))], 0))
     row = describe_listed(from_peer) | {"node_name": "n1"}
     assert (job["state"], job["exit_code"]) == (state, 0)
-    texts = (job["reason"], job["oom_warning"] or "", row["why"], _job_line(row))
+    texts = (job["reason"], job["oom_warning"] or "", row["why"], job_line(row))
     assert [KILLED in text for text in texts] == [is_killed] * 4
-    assert _needs_reason(row) is is_killed
+    assert needs_reason(row) is is_killed
 
 
 @pytest.mark.parametrize("stop", [None, StopPurpose.END])

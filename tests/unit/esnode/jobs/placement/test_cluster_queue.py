@@ -167,12 +167,12 @@ def test_node_without_a_queue_shows_only_what_its_peers_hold_as_reserved():
     scheduler.decide(JobTable([submitted()]), ONE_GPU, NOW)
 
     def is_reserved():
-        return scheduler._machine_after_reservations(JobTable(), ONE_GPU, NOW).gpus[0].is_set_aside
+        return scheduler.machine_after_reservations(JobTable(), ONE_GPU, NOW).gpus[0].is_set_aside
 
     assert not is_reserved()
     scheduler.queue.held_for_peers = (Hold("wide of ada", 2),)
     assert is_reserved()
-    machine = scheduler._machine_after_reservations(JobTable(), ONE_GPU, NOW)
+    machine = scheduler.machine_after_reservations(JobTable(), ONE_GPU, NOW)
     (availability,) = availability_by_gpu(machine, None).values()
     assert availability.reason == "reserved for wide of ada"
 

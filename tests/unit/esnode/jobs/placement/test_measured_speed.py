@@ -15,8 +15,8 @@ from esnode.control.policy.throughput import sample_of
 from esnode.control.policy.tuner import Tuner
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import UsagePage, UsageQuery, UsageRow
-from esnode.jobs.cluster.queries.gpu_listing import _state
-from esnode.jobs.cluster.queries.listing_wire import _read_training, _training_fields
+from esnode.jobs.cluster.queries.gpu_listing import gpu_state
+from esnode.jobs.cluster.queries.listing_wire import read_training, training_fields
 from esnode.jobs.hook.esnode_hook.step_clock import StepClock
 from esnode.jobs.hook.step_reports import StepReport
 from esnode.jobs.inventory.current import Inventory
@@ -29,7 +29,7 @@ from esnode.model.readings.app import AppReading, TokenCount
 from esnode.model.readings.gpu import GpuProcess
 from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.model.speed_curves import DEFAULT
-from esnode.views.text.jobs import _speed_notes
+from esnode.views.text.jobs import speed_notes
 from tests.support.harness.training.paced_nodes import DRAW_WATTS, JOB, PacedNode, gpu_at
 
 
@@ -181,10 +181,10 @@ def test_overdue_step_shows_its_age_and_a_stall_hides_the_speed():
     assert node.row.training.last_step_age_seconds is None
 
     node.run(46, is_hanging=True)
-    fields = _training_fields(node.row.training)
-    (note,) = _speed_notes([{"name": "train", "training": _read_training(fields)._asdict()}])
+    fields = training_fields(node.row.training)
+    (note,) = speed_notes([{"name": "train", "training": read_training(fields)._asdict()}])
     assert note.startswith("train: last step 46 s ago")
-    assert _read_training(fields[:-1]).last_step_age_seconds is None
+    assert read_training(fields[:-1]).last_step_age_seconds is None
 
     node.run(100, is_hanging=True)
     assert node.row.speed_percent is None
@@ -279,4 +279,4 @@ def test_server_is_measured_only_while_requests_wait(waiting, rates):
 def test_gpu_at_its_default_limit_is_not_capped():
     reading = replace(gpu_at(450), power_limit_default_watts=450)
 
-    assert _state(reading, has_jobs=True) == "busy"
+    assert gpu_state(reading, has_jobs=True) == "busy"

@@ -12,7 +12,7 @@ from esnode.jobs.placement.machine import (
     resource_request_of,
     runtime_ids_of,
 )
-from esnode.jobs.placement.rules.filters import _taken, _unsuitable
+from esnode.jobs.placement.rules.filters import taken, unsuitable
 from esnode.jobs.process.adapters import JobAllocation
 from esnode.jobs.process.gpu_environment import gpu_environment
 from tests.support.builders.driver_snapshots import snapshot_of
@@ -129,7 +129,7 @@ def capacity(reading):
 
 def test_a_gpu_in_mig_mode_takes_no_job():
     gpu = capacity(bare_gpu(is_mig_enabled=True))
-    assert "MIG mode" in _unsuitable(resource_request_of(JOB_HERE), gpu)
+    assert "MIG mode" in unsuitable(resource_request_of(JOB_HERE), gpu)
 
 
 @pytest.mark.parametrize(
@@ -141,4 +141,4 @@ def test_a_superchip_is_judged_by_processes_and_utilization(is_superchip, proces
     gpu = bare_gpu(
         identity=identity, memory_used_bytes=2 << 30, processes=processes, utilization_ratio=busy
     )
-    assert (not _taken(capacity(gpu))) == is_free
+    assert (not taken(capacity(gpu))) == is_free

@@ -107,10 +107,10 @@ def test_other_commands_get_no_port_option(command):
 
 def test_a_port_is_given_only_if_it_is_free_and_no_other_job_has_it(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as busy:
-        assert not ports._is_free(busy.getsockname()[1])
+        assert not ports.is_free(busy.getsockname()[1])
     monkeypatch.setattr(ports, "_PORTS", [1, 2, 3])
     monkeypatch.setattr(ports, "_TRIES", 1000)
-    monkeypatch.setattr(ports, "_is_free", lambda port: port != 2)
+    monkeypatch.setattr(ports, "is_free", lambda port: port != 2)
     given = ports.JobPorts()
 
     assert set(given.assign("first").values()) == {"1", "3"}

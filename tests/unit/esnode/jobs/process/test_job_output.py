@@ -23,14 +23,14 @@ def test_log_rotation_loses_and_repeats_no_output(
     rotate(tmp_path, "one\n")
     cursor = read_output(tmp_path).cursor
     rotate(tmp_path, "two\n")
-    list_files = output_module._files
+    list_files = output_module.log_files
 
     def list_and_turn(folder: Path) -> list[Path]:
         found = list_files(folder)
         rotate(folder, "three\n")
         return found
 
-    monkeypatch.setattr(output_module, "_files", list_and_turn)
+    monkeypatch.setattr(output_module, "log_files", list_and_turn)
     piece = read_output(tmp_path, cursor)
 
     assert (piece.text, piece.has_gap) == ("two\nthree\n", False)

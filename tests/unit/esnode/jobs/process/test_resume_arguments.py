@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.spec_parser import SpecRefused, spec_of
-from esnode.jobs.model.state import _state_of, job_of
+from esnode.jobs.model.state import job_of, state_of
 from esnode.jobs.process.resume_arguments import resume_launch
 from esnode.jobs.supervisor.resume import add_arguments
 from esnode.model.job_states import Phase
@@ -114,7 +114,7 @@ def test_shell_that_passes_arguments_on_is_accepted():
 
 @given(st.lists(st.text(st.characters(codec="utf-8", min_codepoint=1)), min_size=1, max_size=4))
 def test_arguments_survive_the_journal_under_a_name_that_older_agents_accept(words):
-    stored = _state_of(job_with(words))
+    stored = state_of(job_with(words))
 
     assert '"resume_args"' not in stored
     assert shlex.split(job_of(stored).spec.resume_arguments) == words

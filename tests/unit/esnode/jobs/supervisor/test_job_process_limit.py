@@ -30,6 +30,6 @@ def test_limit_is_lowered_only_if_the_agent_shares_it(
     monkeypatch.setattr(resource, "getrlimit", lambda kind: (soft, 2000))
     monkeypatch.setattr(resource, "setrlimit", lambda kind, limits: written.append(limits))
 
-    spawn._leave_processes_to_the_agent({"uid": job_uid})
+    spawn.leave_processes_to_the_agent({"uid": job_uid})
 
     assert written == expected

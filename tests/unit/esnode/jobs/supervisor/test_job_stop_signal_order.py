@@ -37,7 +37,7 @@ def test_job_is_signalled_before_the_process_scan_and_gets_its_full_grace(
     monkeypatch.setattr(loop, "monotonic_seconds", lambda: clock[0])
     monkeypatch.setattr(loop, "descendants", lambda: {7: 1})
     # The first signal makes a trap start process 9, which must not be signalled.
-    monkeypatch.setattr(loop, "_all_pids", lambda: {7, 8, 9} if done else {7, 8})
+    monkeypatch.setattr(loop, "all_pids", lambda: {7, 8, 9} if done else {7, 8})
     monkeypatch.setattr(loop, "tagged_processes", named)
     monkeypatch.setattr(
         loop, "signal_each", lambda found, number: done.append((number.name, list(found)))

@@ -6,13 +6,13 @@ capacity estimate.
 
 import pytest
 
-from esnode.agent.assembly.power import _may_be_workstation
+from esnode.agent.assembly.power import may_be_workstation
 from esnode.config import Config
 from esnode.model.gpu_models import GPUS_PER_MODULE, MODELS, is_workstation_card
 from esnode.model.readings.gpu import GpuIdentity, GpuReading
 from esnode.model.readings.limits import EnforcedLimit, LimitRange
 from esnode.power.budgets.floors import explain_floor
-from esnode.power.enforce.boot_records import _record_current_reserves
+from esnode.power.enforce.boot_records import record_current_reserves
 from esnode.power.enforce.setter import RangesListed
 from esnode.power.enforce.setter.messages import decode_reply, encode_reply
 from esnode.power.plan.device_limits import PowerDevices
@@ -99,15 +99,15 @@ def test_cards_that_may_lack_fans_are_no_workstation_cards(name, expected):
 def test_budget_of_an_earlier_release_keeps_the_server_reserve(tmp_path, file):
     config = Config(sysfs_path=str(tmp_path))
     (tmp_path / "power").mkdir()
-    assert _may_be_workstation(config, RealHardware, tmp_path)
+    assert may_be_workstation(config, RealHardware, tmp_path)
 
     (tmp_path / "power" / file).touch()
-    assert not _may_be_workstation(config, RealHardware, tmp_path)
+    assert not may_be_workstation(config, RealHardware, tmp_path)
     parts = node("rtx4090", "rtx4090", may_be_workstation=False).floor_parts
     assert (parts["reserve_watts"], parts["reserve_source"]) == (800, "kept")
 
-    _record_current_reserves(tmp_path / "power")
-    assert _may_be_workstation(config, RealHardware, tmp_path)
+    record_current_reserves(tmp_path / "power")
+    assert may_be_workstation(config, RealHardware, tmp_path)
 
 
 @pytest.mark.parametrize(("packages", "expected"), [("00", True), ("01", False)])
@@ -118,7 +118,7 @@ def test_machine_with_two_sockets_is_no_workstation(tmp_path, packages, expected
         (folder / "physical_package_id").write_text(package)
 
     config = Config(sysfs_path=str(tmp_path))
-    assert _may_be_workstation(config, RealHardware, tmp_path) == expected
+    assert may_be_workstation(config, RealHardware, tmp_path) == expected
 
 
 def idle(devices, *draws, utilization_ratio=0.0):

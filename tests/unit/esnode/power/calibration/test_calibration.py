@@ -7,7 +7,7 @@ import msgspec
 import pytest
 import trio
 
-from esnode.cli.power.calibrate import _is_inconclusive, _render
+from esnode.cli.power.calibrate import is_inconclusive, render
 from esnode.cli.power.calibrated_settings import settings_of
 from esnode.power.calibration import CalibrationError
 from esnode.power.calibration.experiment import Experiment
@@ -132,10 +132,10 @@ def test_upper_bound_from_a_slow_meter_is_stored_only_after_full_load(
     assert (stored_reserve(result, 800) is not None) == is_stored
     assert any("only upper bounds" in warning for warning in result.warnings) != is_stored
     document = msgspec.to_builtins(result)
-    table = "\n".join(_render(document, margin_ratio=0.05))
+    table = "\n".join(render(document, margin_ratio=0.05))
     assert (f"at most {result.measured.rest_watts:,} W" in table) != is_stored
-    assert _is_inconclusive(document, reserve_watts=800) != is_stored
-    assert not _is_inconclusive(document, reserve_watts=900)
+    assert is_inconclusive(document, reserve_watts=800) != is_stored
+    assert not is_inconclusive(document, reserve_watts=900)
 
 
 def test_full_load_replaces_the_upper_bound_from_a_slow_meter(monkeypatch):

@@ -18,7 +18,7 @@ from cluster.base.ids import NodeId, OperatorId
 from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
 from cluster.power.limit_schedule import RackLimit, levels
 from esnode.base.times import utc_text
-from esnode.cli.power.limit_report import _is_provisional
+from esnode.cli.power.limit_report import may_still_change
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.curtailment.occurrence import Occurrence, report_rack
 from esnode.power.curtailment.periods import cut_periods, plan_periods
@@ -320,7 +320,7 @@ def test_samples_after_the_end_do_not_change_which_record_is_reported():
 def test_report_is_provisional_until_shortly_after_the_end(seconds, expected):
     limit = describe_limit(rack_limit((Period(NOW, 20),)).limit, NOW + seconds)
     record = report_rack("r01", record_of([500] * 20, is_announced=False), "n1")["record"]
-    assert _is_provisional(limit, [record], NOW + seconds) == expected
+    assert may_still_change(limit, [record], NOW + seconds) == expected
 
 
 def test_report_of_a_cancelled_limit_ends_at_the_cancellation():

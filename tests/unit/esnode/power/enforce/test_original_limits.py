@@ -22,7 +22,7 @@ from esnode.power.measure.compliance import ComplianceMonitor
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.supply import Efficiency
 from esnode.power.node.limit_manager import LimitManager
-from esnode.power.node.view import _device_facts
+from esnode.power.node.view import device_facts
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.report.status import describe_devices
@@ -98,7 +98,7 @@ class CappedNode:
         self.gpu.requested_watts = self.gpu.enforced_watts = watts
 
     def explanation(self):
-        devices = describe_devices(SimpleNamespace(devices=_device_facts(self.power)))
+        devices = describe_devices(SimpleNamespace(devices=device_facts(self.power)))
         document = {"node": "n1", "rack": "r01", "currencies": [], "state": "", "devices": devices}
         return " ".join(explain(document | {"gate": {"is_open": True}}, "n1"))
 

@@ -22,9 +22,9 @@ from esnode.power.forecast.demand import GpuSample, estimate_demand, fit_meter
 from esnode.power.forecast.model import (
     DemandStep,
     MeterLine,
-    _limits_by_step,
-    _wanted_limits,
+    limits_at_each_step,
     predict,
+    wanted_limits,
 )
 from esnode.power.forecast.rack import predict_rack, predict_rack_caps, thinned, with_room_for
 from esnode.power.forecast.sampling import (
@@ -38,7 +38,7 @@ from esnode.power.measure.demand.gpu_uses import GpuUse
 from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
 from esnode.power.report.held_demand import demand_steps
 from esnode.sdk.forecast.capacity_document import describe_capacity
-from esnode.sdk.forecast.demand import NodeReading, _job_key
+from esnode.sdk.forecast.demand import NodeReading, job_key
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 
@@ -143,7 +143,7 @@ def test_under_a_peak_the_forecast_holds_demand_as_the_agent_does():
         asked.append(tracker.demand_watts("gpu"))
     (gpu,) = recorded(draws).gpus
 
-    forecast = [_wanted_limits([gpu], [step], [450])[0] for step in gpu.steps]
+    forecast = [wanted_limits([gpu], [step], [450])[0] for step in gpu.steps]
 
     assert forecast[10:] == asked[10:]
     assert forecast[12:16] == [630, 630, 450, 450]
@@ -153,7 +153,7 @@ def test_job_resumes_at_the_tuned_cap_until_its_raise_arrives():
     nodes = [recorded([650] + [120] * 4 + [650]), recorded([70] * 6)]
 
     # The tuned cap is 400 W. The peak and the budget both leave room for 600 W.
-    *_, resumed = _limits_by_step(nodes, 500, 2500)
+    *_, resumed = limits_at_each_step(nodes, 500, 2500)
 
     assert (resumed.early[0], resumed.settled[0]) == pytest.approx((400, 600))
     assert resumed.early_ratio == pytest.approx(0.7)
@@ -172,9 +172,9 @@ def test_thinned_record_keeps_the_delay_of_its_raises():
         node_id(at): recorded([watts for watts in one for _ in range(3)])
         for at, one in enumerate(levels)
     }
-    whole = list(_limits_by_step(list(demands.values()), 1500, 5000))
+    whole = list(limits_at_each_step(list(demands.values()), 1500, 5000))
 
-    sampled = list(_limits_by_step(list(thinned(demands, 400).values()), 1500, 5000))
+    sampled = list(limits_at_each_step(list(thinned(demands, 400).values()), 1500, 5000))
 
     assert sampled == spread(whole, 100)
     assert any(step.early != step.settled for step in sampled[1:])
@@ -329,7 +329,7 @@ def test_job_runs_at_the_pace_of_its_slowest_gpu():
 )
 def test_only_scheduler_job_ids_join_gpus_of_different_nodes(kind, keys):
     nodes = (InventoryNode(node_id=node_id(1), name=name, rack="r", state="alive") for name in "ab")
-    assert len({_job_key(one, {"kind": kind, "job_id": "7"}) for one in nodes} - {""}) == keys
+    assert len({job_key(one, {"kind": kind, "job_id": "7"}) for one in nodes} - {""}) == keys
 
 
 @pytest.mark.parametrize("problem", [None, "budget NOT enforced: no confirmed cap for u01"])

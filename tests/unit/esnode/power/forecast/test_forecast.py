@@ -16,7 +16,7 @@ from esnode.power.forecast.model import (
     GpuDemand,
     MeterLine,
     NodeDemand,
-    _limits_by_step,
+    limits_at_each_step,
 )
 from esnode.power.forecast.rack import thinned
 from esnode.power.report.held_demand import demand_steps
@@ -129,7 +129,7 @@ def test_pausing_job_without_a_reserve_gives_its_watts_to_a_busy_one(metered_wat
         busy = node(*6 * [700])
         gpu = replace(busy.gpus[0], steps=steps, is_reserve_off=is_reserve_off)
         pausing = replace(busy, gpus=(gpu,))
-        *_, pause, burst = _limits_by_step([busy, pausing], 625, metered_watts)
+        *_, pause, burst = limits_at_each_step([busy, pausing], 625, metered_watts)
         return pause.settled[0], burst.early[1]
 
     assert limits(is_reserve_off=False) == pytest.approx((450, 450), abs=11)

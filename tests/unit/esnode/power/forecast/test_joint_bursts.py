@@ -12,7 +12,7 @@ from cluster.power.ledger.fallback import Fallback
 from esnode.power.forecast.demand import GpuSample
 from esnode.power.forecast.domain_part import NO_BURSTS, Setting
 from esnode.power.forecast.forecast import forecast
-from esnode.power.forecast.model import MeterLine, _limits_by_step
+from esnode.power.forecast.model import MeterLine, limits_at_each_step
 from esnode.power.forecast.nested import JointPrediction
 from esnode.power.forecast.rack import thinned
 from esnode.power.report.held_demand import demand_steps
@@ -53,7 +53,7 @@ def test_only_the_peak_bounds_short_bursts():
 @pytest.mark.parametrize("burst_readings", [1, 2, 3, 8, 30])
 def test_every_minute_keeps_the_budget(pause_readings, burst_readings):
     readings = 12 * (pause_readings * [120] + burst_readings * [700])
-    limits = _limits_by_step(list(rack(readings).values()), 1750, 5000)
+    limits = limits_at_each_step(list(rack(readings).values()), 1750, 5000)
 
     draws = [min(watts, step.settled[0]) for watts, step in zip(readings, limits, strict=True)]
 

@@ -4,7 +4,7 @@ from itertools import product
 from math import inf
 
 from cluster.base.structs import replace
-from esnode.power.forecast.comparison import _count_until
+from esnode.power.forecast.comparison import count_until
 from esnode.power.forecast.model import MeterLine, predict
 from esnode.power.forecast.prediction_cache import PredictionCache
 from tests.support.builders.capacity_nodes import node
@@ -33,4 +33,4 @@ def test_cache_tells_all_premises_apart():
 
 def test_search_finds_every_count():
     for length, count in product(range(20), repeat=2):
-        assert _count_until(count.__le__, range(length)) == min(count, length)
+        assert count_until(count.__le__, range(length)) == min(count, length)

@@ -14,8 +14,8 @@ from esnode.model.readings.limits import EnforcedLimit, LimitRange
 from esnode.model.readings.snapshot import PowerState, RaplZoneState
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import (
-    _gpu_load,
     device_loads,
+    gpu_load,
     gpus_without_limit,
     node_draw,
 )
@@ -156,7 +156,7 @@ def test_graphics_clock_stands_in_for_a_missing_sm_clock(tmp_path) -> None:
     reading = driver.read(driver.discover().gpus[0])
     reading = replace(reading, throttle_reasons=("sw_power_cap",))
 
-    load = _gpu_load(SimpleNamespace(reading=reading, age_seconds=0.0))
+    load = gpu_load(SimpleNamespace(reading=reading, age_seconds=0.0))
 
     assert 0 < load.clock_hertz == reading.clock_graphics_hertz
     assert load.clock_max_hertz == reading.clock_graphics_max_hertz > 0

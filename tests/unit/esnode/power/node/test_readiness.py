@@ -7,8 +7,8 @@ from itertools import product
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.budgets.gate_check import _decide_gate, evaluate_gate
-from esnode.power.node.readiness import _gate_facts
+from esnode.power.budgets.gate_check import decide_gate, evaluate_gate
+from esnode.power.node.readiness import gate_facts
 from esnode.power.report.status_rack import describe_power
 from tests.support.builders.rack_documents import KNOWN
 
@@ -34,7 +34,7 @@ def test_typed_state_and_status_document_give_the_same_answer(state):
     for first, second in product(VARIANTS, repeat=2):
         status = replace(KNOWN, **{"state": state, "is_gate_open": True, **first, **second})
 
-        assert _decide_gate(_gate_facts(status)) == evaluate_gate(describe_power(status))
+        assert decide_gate(gate_facts(status)) == evaluate_gate(describe_power(status))
 
 
 @pytest.mark.parametrize(
@@ -50,4 +50,4 @@ def test_typed_state_and_status_document_give_the_same_answer(state):
 def test_open_gate_is_not_enough_without_a_slot_or_a_settled_cap(state, changes, is_ready):
     status = replace(KNOWN, state=state, is_gate_open=True, **changes)
 
-    assert _decide_gate(_gate_facts(status))[0] is is_ready
+    assert decide_gate(gate_facts(status))[0] is is_ready

@@ -6,14 +6,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from esnode.cli.cluster.screen import _domains
+from esnode.cli.cluster.screen import domain_tree
 from esnode.cli.power.screen import render
 from esnode.federation.status.domains import domain_summary
 from esnode.power.budgets.explanation import explain
 from esnode.views.console.screens.common import node_draw
 from esnode.views.console.screens.draw import with_current_draw
-from esnode.views.console.screens.site import _COLUMNS
-from esnode.views.text.site_tree import _cells
+from esnode.views.console.screens.site import COLUMNS
+from esnode.views.text.site_tree import cells
 from esnode.views.text.table import TableStyle, lay_out
 from tests.support.builders.rack_documents import KNOWN, A, document, peer
 
@@ -50,6 +50,6 @@ def test_estimated_total_of_a_domain_is_marked():
     row = domain_summary(domain, {}) | {"depth": 0, "name": "r01", "note": ""}
 
     assert row["is_draw_complete"]
-    assert _cells(row)[1].startswith("~")
-    assert "~" in _domains([row], TableStyle())
-    assert "~" in lay_out([row], _COLUMNS, TableStyle()).text
+    assert cells(row)[1].startswith("~")
+    assert "~" in domain_tree([row], TableStyle())
+    assert "~" in lay_out([row], COLUMNS, TableStyle()).text

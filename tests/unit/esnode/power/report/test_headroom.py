@@ -7,7 +7,7 @@ unreachable node.
 from cluster.power.rows import AccountReport, PowerDemand
 from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
 from esnode.power.report.headroom import describe_headroom, unclaimed_watts
-from esnode.views.console.screens.power import _headroom_facts
+from esnode.views.console.screens.power import headroom_facts
 from tests.support.builders.cluster_known import node_id
 from tests.support.builders.power_documents import total_draw_of
 
@@ -46,7 +46,7 @@ def test_parts_add_up_to_the_headroom():
         "usable_watts": 0, "floors_watts": 1044, "margin_watts": 141, "stranded_watts": 0,
         "busy_reserve_watts": 315, "unreported_watts": 0,
     }  # fmt: skip
-    assert list(_headroom_facts({"headroom": parts})) == [
+    assert list(headroom_facts({"headroom": parts})) == [
         ("Headroom", "usable 0 W; reserved: floors 1,044 W, busy nodes 315 W, margin 141 W")
     ]
 

@@ -18,7 +18,7 @@ from esnode.base.inputs.errors import BadDocument
 from esnode.power.budgets.breakers import read_breaker
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.site.file import parse_site
-from esnode.power.wiring.advice import _absent_names, rack_warnings
+from esnode.power.wiring.advice import absent_names, rack_warnings
 from esnode.power.wiring.electrical import rack_rating
 from esnode.power.wiring.export import wiring_keys
 from esnode.power.wiring.hazards import probable_rack_mistakes
@@ -390,4 +390,4 @@ def test_misspelled_load_is_named_with_the_nearest_real_one():
 
     loads = [load("switch", is_absent=False), load("swtich", is_absent=True)]
 
-    assert "swtich (did you mean switch?), which the rack does not have" in _absent_names(loads)
+    assert "swtich (did you mean switch?), which the rack does not have" in absent_names(loads)

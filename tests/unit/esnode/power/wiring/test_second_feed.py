@@ -18,7 +18,12 @@ from cluster.identity.limit_records import (
     encode_limit_command,
 )
 from cluster.power.feeds import FeedReading, FeedWatch
-from cluster.power.ledger.fallback import Fallback, _lowest, decode_fallback, encode_fallback
+from cluster.power.ledger.fallback import (
+    Fallback,
+    decode_fallback,
+    encode_fallback,
+    lowest_fallback,
+)
 from cluster.status.condition_wire import decode_conditions, encode_conditions
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.power.budgets.errors import PowerCommandError
@@ -147,7 +152,7 @@ def test_concurrent_records_and_automation_raise_neither_bound():
     between = Fallback(19_000, ("a", "b"))
     lowest = RESTORING._replace(peak_watts=19_000)
 
-    assert _lowest([RESTORING, between]) == _lowest([between, RESTORING]) == lowest
+    assert lowest_fallback([RESTORING, between]) == lowest_fallback([between, RESTORING]) == lowest
     assert not_raised(RESTORING, between) == lowest
     assert not_raised(between, RESTORING) == between._replace(watts=CONTINUOUS)
 

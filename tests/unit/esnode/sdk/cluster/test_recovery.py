@@ -10,7 +10,7 @@ import pytest
 
 from esnode import client
 from esnode.sdk.cluster import recovery_missing
-from esnode.sdk.cluster.recovery import _wait_for_jobs
+from esnode.sdk.cluster.recovery import wait_for_jobs
 from esnode.sdk.cluster.recovery_missing import missing_jobs
 
 
@@ -68,6 +68,6 @@ def test_stopped_job_that_the_target_does_not_list(monkeypatch, rows, more_count
         "reason": "",
     }
 
-    _wait_for_jobs(SimpleNamespace(endpoint=None), [job], 0.0)
+    wait_for_jobs(SimpleNamespace(endpoint=None), [job], 0.0)
 
     assert job["is_recovered"] == is_recovered

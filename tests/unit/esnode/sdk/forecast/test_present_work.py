@@ -74,7 +74,7 @@ def previewed_line(draws, delay, window):
         gpus=[GpuSample(draws[-1], 700)],
         work={"gpu": [GpuSample(draws[-1], 700)]},
     )
-    return demand._meter_line(node)
+    return demand.meter_line(node)
 
 
 @pytest.mark.parametrize("late_count", [0, 2, 5])
@@ -106,7 +106,7 @@ def test_short_record_uses_the_agents_own_fit_of_its_meter(seconds, inlet_watts)
         metered_pairs={1000 * at: (522, 392 if at < 25 else 875) for at in range(0, seconds, 5)},
     )
 
-    line = demand._meter_line(node)
+    line = demand.meter_line(node)
 
     assert line.base_watts + line.slope * 522 == pytest.approx(inlet_watts, abs=0.5)
 

@@ -176,7 +176,7 @@ async def test_state_directory_that_becomes_usable_late_gets_each_event_once(
             watch._on_findings([from_driver])
             assert stored_counts() == [1]
 
-            watch._use_state()
+            watch.use_state()
             await watch.restored.wait()
             await watch.newer(2)
             nursery.cancel_scope.cancel()

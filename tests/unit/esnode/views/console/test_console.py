@@ -15,7 +15,7 @@ from esnode.views.console.navigation import Navigation
 from esnode.views.console.panels import Chart
 from esnode.views.console.screens import MENU, charts
 from esnode.views.console.screens.gpu import gpu_level
-from esnode.views.console.screens.power import _headroom_facts
+from esnode.views.console.screens.power import headroom_facts
 from esnode.views.console.store import CLUSTER, CLUSTER_JOBS, STATUS, Store, Trend
 from tests.support.harness.agent.agents import running_agent, wait_until
 from tests.support.harness.views.consoles import CannedBackend, cluster_of, on_asyncio, piloted
@@ -285,7 +285,7 @@ def test_usable_watts_are_an_upper_bound_while_a_reserve_is_too_low():
     verdict = {"unmet_conditions": [{"kind": "reserve_too_low"}]}
     budget = {"headroom": {"usable_watts": 900, "margin_watts": 120}, "verdict": verdict}
 
-    assert list(_headroom_facts(budget)) == [
+    assert list(headroom_facts(budget)) == [
         ("Headroom", "usable at most 900 W; reserved: margin 120 W")
     ]
 

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from esnode.base.clock import unix_seconds
-from esnode.insights.history.minutes.recorder import _node_readings
+from esnode.insights.history.minutes.recorder import node_readings
 from esnode.insights.history.minutes.series import HOST_DISK
 from esnode.views.web.local_time import LocalClock
-from esnode.views.web.pages.node import _host_chart
+from esnode.views.web.pages.node import host_chart
 from esnode.views.web.trends import Trends
 
 
@@ -20,7 +20,7 @@ def test_legend_shows_the_fullest_disk_while_it_is_recorded(age_seconds, shown):
         document_of=lambda *_: history, address=SimpleNamespace(subject="n1"), clock=LocalClock("")
     )
 
-    assert _host_chart(scene, Trends(), None).legend == [("Fullest disk", "gpu2", shown)]
+    assert host_chart(scene, Trends(), None).legend == [("Fullest disk", "gpu2", shown)]
 
 
 def test_reserved_blocks_do_not_count_as_used():
@@ -35,4 +35,4 @@ def test_reserved_blocks_do_not_count_as_used():
         memory=None,
     )
 
-    assert (HOST_DISK, "", 0.25) in _node_readings(snapshot)
+    assert (HOST_DISK, "", 0.25) in node_readings(snapshot)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from esnode.sdk.alerts import _alert
-from esnode.views.web.notices import _describe
+from esnode.sdk.alerts import make_alert
+from esnode.views.web.notices import describe
 
 
 @pytest.mark.parametrize(
@@ -11,6 +11,8 @@ from esnode.views.web.notices import _describe
     [("node-failed", "the agent of n1. Repeat for n2."), ("identity", "`esnode cluster log`.")],
 )
 def test_advice_that_names_a_node_also_names_the_others(code, ending):
-    alerts = [_alert("warning", code, node, "r01", "", "a fault", None) for node in ("n1", "n2")]
+    alerts = [
+        make_alert("warning", code, node, "r01", "", "a fault", None) for node in ("n1", "n2")
+    ]
 
-    assert _describe(alerts).next_step.endswith(ending)
+    assert describe(alerts).next_step.endswith(ending)

@@ -89,8 +89,8 @@ def test_caller_keeps_the_names_of_their_own_jobs():
 def test_rules_name_only_types_and_keys_that_exist():
     schemas = json.loads((REPOSITORY / "docs/openapi.json").read_text())["components"]["schemas"]
 
-    assert documents._SAFE_KEYS.keys() <= schemas.keys()
-    for kind, keys in documents._NAMING_KEYS.items():
+    assert documents.SAFE_KEYS.keys() <= schemas.keys()
+    for kind, keys in documents.NAMING_KEYS.items():
         assert set(keys.split()) <= schemas[kind]["properties"].keys(), kind
 
 

@@ -13,7 +13,7 @@ from cluster.base.ids import NodeId
 from cluster.status.model import NodeState
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queue import cluster_scheduler
-from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler, _brief_reason
+from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler, brief_reason
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.migration.machine_wire import encode_machine
 from esnode.jobs.model.spec import JobSpec
@@ -387,8 +387,8 @@ async def test_nodes_outside_the_placement_are_not_counted_as_skipped() -> None:
 def test_wait_reason_is_short_and_does_not_repeat_the_node(start: str) -> None:
     reason = f"{start}GPU-ce12f2b0-1111-2222-3333-444455556666: the driver refused a limit"
 
-    assert _brief_reason("n1", reason) == "GPU-ce12f2b0: the driver refused a limit"
-    assert len(_brief_reason("n1", reason * 5)) <= 120
+    assert brief_reason("n1", reason) == "GPU-ce12f2b0: the driver refused a limit"
+    assert len(brief_reason("n1", reason * 5)) <= 120
 
 
 @pytest.mark.parametrize(

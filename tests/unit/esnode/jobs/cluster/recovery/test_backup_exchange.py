@@ -17,7 +17,7 @@ from cluster.base.structs import replace
 from cluster.migration.cancellation import NO_NODE
 from cluster.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.jobs.cluster.queries.listing import _held_job
+from esnode.jobs.cluster.queries.listing import held_job
 from esnode.jobs.cluster.recovery import backup_store
 from esnode.jobs.cluster.recovery.backup_sender import BackupSender
 from esnode.jobs.cluster.recovery.backup_store import BackupStore
@@ -197,7 +197,7 @@ async def test_unprotected_reason_names_the_placement(tmp_path, autojump_clock, 
 
 async def test_held_job_names_its_node_in_the_recovery_command():
     held = HeldBackup(backup=backup(), has_spec=True)
-    assert f"cluster recover {held.backup.node_name} --powered-off" in _held_job(held).why
+    assert f"cluster recover {held.backup.node_name} --powered-off" in held_job(held).why
 
 
 @pytest.mark.parametrize("has_other_holder", [False, True])
@@ -214,7 +214,7 @@ async def test_recovery_is_advised_only_if_a_holder_can_run_the_job(
 
         (held,) = await holder.recovery.held_jobs([OWNER])
 
-        why = _held_job(held).why
+        why = held_job(held).why
         assert ("cluster recover" in why) is has_other_holder
         assert (source.refusal in why) is not has_other_holder
 
@@ -486,7 +486,7 @@ async def test_resumed_job_waits_for_a_backup_that_would_start_it(tmp_path, auto
 
 
 async def test_stopped_jobs_have_a_limit_of_their_own(tmp_path, autojump_clock, monkeypatch):
-    monkeypatch.setattr(backup_store, "_STOPPED_PER_NODE_MAX", 1)
+    monkeypatch.setattr(backup_store, "STOPPED_PER_NODE_MAX", 1)
     monkeypatch.setattr(backup_store, "_OPEN_PER_NODE_MAX", 1)
     async with cluster(tmp_path) as (owner, holder, other):
         other.refusal = "no such user"
@@ -639,7 +639,7 @@ async def test_ends_of_a_sweep_are_persisted_together(
 async def test_forgotten_stopped_jobs_do_not_keep_out_a_later_one(
     tmp_path, autojump_clock, monkeypatch
 ):
-    monkeypatch.setattr(backup_store, "_STOPPED_PER_NODE_MAX", 1)
+    monkeypatch.setattr(backup_store, "STOPPED_PER_NODE_MAX", 1)
     old, new = stopped(id="1" * 26, ended_unix_seconds=10.0), stopped(ended_unix_seconds=20.0)
     async with cluster(tmp_path) as (owner, holder, other):
         other.refusal = "no such user"

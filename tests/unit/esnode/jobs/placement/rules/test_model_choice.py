@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.jobs.options import _apply_gpu_models
+from esnode.cli.jobs.options import apply_gpu_models
 from esnode.jobs.cluster.queue.node_selection import rank
 from esnode.jobs.migration.machine_wire import decode_machine, encode_machine
 from esnode.jobs.model.job import Owner
@@ -86,7 +86,7 @@ def test_measurements_of_peers_precede_the_data_sheet_for_the_same_job():
 def test_gpu_model_option_takes_lists():
     document = {"devices": {"gpu": 1}}
 
-    _apply_gpu_models(document, ["h100, b200", "5090"])
+    apply_gpu_models(document, ["h100, b200", "5090"])
 
     assert document["devices"]["gpu_model"] == ["h100", "b200", "5090"]
 

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.model.readings.limits import EnforcedLimit, LimitRange
-from esnode.power.budgets.explanation import _explain_devices
+from esnode.power.budgets.explanation import explain_devices
 from esnode.power.enforce.setter.messages import LimitsRead, decode_reply, encode_reply
 from esnode.power.forecast.model import DemandStep, GpuDemand, NodeDemand, predict
 from esnode.power.measure.demand.serving_reserve import ReserveRequest
@@ -98,7 +98,7 @@ def test_explanation_groups_gpus_and_says_when_a_reserve_is_not_met():
         for at, watts in enumerate((280, 300, 240))
     ]
 
-    met, unmet = _explain_devices({"devices": devices})
+    met, unmet = explain_devices({"devices": devices})
 
     assert met.startswith("GPU 0, 1: serving reserve of 280 W each, for job chat.")
     assert unmet.endswith("a reserve gets no more than a busy GPU would.")
@@ -113,7 +113,7 @@ def test_explanation_shows_an_unsized_reserve_and_the_gpu_that_pays():
         gpu | {"index": 2, "limit_watts": 200, "draw_watts": 70},
     ]
 
-    serving, busy = _explain_devices({"devices": devices})
+    serving, busy = explain_devices({"devices": devices})
 
     assert "as much as a busy GPU gets" in serving
     assert busy == "GPU 1: capped, and cannot use the power that the serving GPUs hold."
