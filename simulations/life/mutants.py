@@ -130,7 +130,7 @@ def _keep_circuits_raised() -> None:
 
 def _let_last_budget_win() -> None:
     _wrap(
-        "cluster.power.ledger.domain_config:_Budgets.lowest_fallback",
+        "cluster.power.ledger.domain_config:_Budgets._lowest",
         lambda lowest, budgets, records: lowest(
             budgets, [max(records, key=lambda signed: signed.record.sequence)]
         ),
@@ -329,7 +329,7 @@ MUTANTS: Mapping[str, Mutant] = {
     "phases-not-rotated": Mutant(
         summary="a rack's phases count on the busway's lines of the same names",
         inject=lambda: _wrap(
-            "esnode.power.wiring.busway:_connected_phases",
+            "esnode.power.wiring.busway:connected_phases",
             lambda connected, wiring: connected(replace(wiring, lines=())),
         ),
     ),

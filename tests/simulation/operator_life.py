@@ -208,6 +208,7 @@ def one_stopped_agent_leaves_frozen_limits():
 
 def drained_peer_holds_a_backup():
     site = BusySite("r01", "r01")
+    site.load(0.0, "n2")  # a drain fails while other processes use a GPU
     site.sign("n1", "cluster drain n2")
     site.wait(3)
     site.run("n1", "job submit --name train --preemptible --gpus 1 -- true")

@@ -108,6 +108,7 @@ def cluster_approve():
 
 def cluster_drain():
     site = capped_rack()
+    site.load(0.0, "n1")  # a drain fails while other processes use a GPU
     endpoint = socket_endpoint(site.life.servers["n1"].folder / "agent.sock")
 
     def refusal():

@@ -77,7 +77,7 @@ def test_every_command_help_has_an_example(path: tuple[str, ...]) -> None:
     assert result.exit_code == 0
     _, _, body = result.output.partition("\n")
     name = " ".join(path)
-    word = {"": "agent", "power genesis": "create"}.get(name) or path[-1]
+    word = {"": "agent", "job status": "show", "power genesis": "create"}.get(name) or path[-1]
     assert re.search(rf"^\s.*esnode .*{re.escape(word)}", body, re.M), name
     assert all(len(line) <= 100 for line in result.output.splitlines())
 

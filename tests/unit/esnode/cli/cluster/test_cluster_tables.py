@@ -18,7 +18,7 @@ from esnode.views.text.cluster_text import (
     short_duration,
     watts,
 )
-from esnode.views.text.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
+from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS
 from esnode.views.text.filter import parse_filter
 from esnode.views.text.table import TableStyle, lay_out
 from tests.support.builders.cluster_documents import (
@@ -115,7 +115,7 @@ def test_summary_shows_health_view_and_counts() -> None:
     assert text.splitlines() == [
         "CLUSTER prod-a (7c1e0000)  degraded  11/12 nodes see the same members   "
         "as seen by n03  12:04:31Z",
-        " nodes  3: 1 alive, 1 suspect, 1 failed             versions 0.4.0 ×11, 0.3.9 ×1",  # noqa: RUF001  # as people write it
+        " nodes  3: 1 alive, 1 suspect, 1 failed             versions 0.12.0 ×11, 0.11.0 ×1",  # noqa: RUF001  # as people write it
         " power  38.2 kW  racks with a budget (1/2): 12.9 kW of 14.0 kW (92%)  caps 42.0 kW  "
         "oldest reading 1s",
         " gpus   96: 81 busy, 12 idle, 3 unhealthy",
@@ -335,10 +335,18 @@ def paths_of(document: Any, path: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]
 
 
 KEPT = {"schema", "cluster", "nodes", "racks", "warnings", "name", "state", "id"}
+
+
+def is_total_draw(path):
+    """Every supported agent serves the total draw of the cluster and of each rack."""
+    return path[0] != "nodes" and (path[-1] == "power" or "total_draw_watts" in path)
+
+
 OPTIONAL = [
     path
     for path in paths_of(small_cluster())
-    if isinstance(path[-1], str) and not (path[-1] in KEPT or path[0] == "asked")
+    if isinstance(path[-1], str)
+    and not (path[-1] in KEPT or path[0] == "asked" or is_total_draw(path))
 ]
 
 
@@ -355,17 +363,6 @@ def test_an_agent_that_leaves_a_field_out_is_still_shown(path: tuple[Any, ...]) 
             del inner[path[-1]]
         text = render(document, dataclasses.replace(WIDE, is_wide=True))
         assert "n01" in text
-
-
-def test_members_have_headings_like_all_tables() -> None:
-    text = lay_out(
-        [node("n01", is_asked=True), silent_node("n09")], MEMBER_COLUMNS, TableStyle()
-    ).text
-
-    assert text.splitlines()[0].split() == [
-        "NODE", "ADDRESS", "STATE", "RACK", "VERSION", "ID", "SEEN",
-    ]  # fmt: skip
-    assert text.splitlines()[2].split() == ["n09", "-", "alive", "r01", "-", "0000d755", "-"]
 
 
 def test_empty_filter_result_prints_a_message() -> None:

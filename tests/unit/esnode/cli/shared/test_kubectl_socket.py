@@ -17,8 +17,10 @@ get*) printf 'NAME READY\\nstarting false\\ndead true\\n';;
 *dead*) echo 'error dialing backend' >&2; exit 1;;
 *unreachable*) echo 'connection refused' >&2; exit 1;;
 *) while read -r request; do case $request in
-   *control*) echo '{"error": "AgentForbids", "line": "no", "fields": {"status": 403}}';;
-   *) echo "{\\"document\\": $request}";;
+   *hello*) echo '{"hello": 2}';;
+   *control*) echo '{"error": "AgentForbids", "line": "no", "fields": {"status": 403},' \\
+      "${request#?}";;
+   *) echo "{\\"document\\": $request, ${request#?}";;
    esac; done;;
 esac"""
 
