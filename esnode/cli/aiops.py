@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esnode.base.text import UNKNOWN, duration, number
 from esnode.base.times import utc_text
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.groups import CommandGroup
@@ -18,7 +19,7 @@ from esnode.model.documents.aiops import AiopsResults, NodeIncident, NodeRisk
 from esnode.model.routes.node import AIOPS
 from esnode.sdk.base.errors import parsing_response
 from esnode.views.text.events import cause_text
-from esnode.views.text.text import UNKNOWN, duration, number, sanitize_document, table
+from esnode.views.text.text import sanitize_document, table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
+from esnode.base.text import UNKNOWN, number, size
 from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
@@ -26,7 +27,7 @@ from esnode.cli.shared.text import echo, echo_colored, fitted
 from esnode.model.documents.gpu_events import FlightDocument, FlightSampleRow, GpuEvent
 from esnode.model.routes.node import GPU_EVENT, GPU_EVENTS, RESOLVE_GPU_EVENTS, VERSIONED_STATUS
 from esnode.sdk.base.errors import parsing_response
-from esnode.views.text.text import UNKNOWN, number, printable, size, table
+from esnode.views.text.text import printable, table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -8,6 +8,7 @@ from typing import TypedDict
 
 import click
 
+from esnode.base.text import duration
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
@@ -110,7 +111,7 @@ def other_gpu_holders(agent: int) -> _Holders:
 def lines(document: _Output) -> list[str]:
     """Format the result of a release."""
     left = document["left_seconds"]
-    until = "until `esnode release --resume`" if left is None else f"for {_duration_text(left)}"
+    until = "until `esnode release --resume`" if left is None else f"for {duration(left)}"
     if document["is_released"]:
         output = [f"released: the agent has no GPU open, {until}"]
     else:
@@ -127,8 +128,3 @@ def lines(document: _Output) -> list[str]:
         count = document["unseen_processes"]
         output.append(f"processes that could not be inspected and may have GPUs open: {count}")
     return output
-
-
-def _duration_text(seconds: float) -> str:
-    minutes = round(seconds / 60)
-    return f"{minutes} min" if minutes >= 2 else f"{seconds:.0f} s"

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 import click
 
+from esnode.base.text import UNKNOWN
 from esnode.cli.jobs.cluster_jobs import job_table
 from esnode.cli.jobs.scheduler_jobs import fetch_scheduler, migration_table
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
@@ -13,7 +14,7 @@ from esnode.cli.shared.text import echo, fitted
 from esnode.model.documents.migrations import SchedulerStatus
 from esnode.model.job_states import Phase
 from esnode.sdk.base.errors import parsing_response
-from esnode.views.text.text import UNKNOWN, labelled
+from esnode.views.text.text import labelled
 
 
 @click.command()

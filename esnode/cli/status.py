@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode.base.text import UNKNOWN, duration, number, size
 from esnode.cli.ignored_conditions import ignore_advice, ignored_entries, ignored_gpus
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.text import echo, echo_colored, fitted
 from esnode.views.text.cluster_text import colored, plain
-from esnode.views.text.text import UNKNOWN, duration, number, sanitize_document, size, table
+from esnode.views.text.text import sanitize_document, table
 from esnode.views.text.verdict import verdict_lines
 
 if TYPE_CHECKING:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base.structs import dataclass, replace
+from esnode.base.text import duration
 from esnode.cli.aiops import fetch_results, format_incident
 from esnode.cli.audit import audit_folder, exit_if_unreadable, format_entry
 from esnode.cli.control import evidence_text, verdict_line
@@ -47,7 +48,7 @@ from esnode.views.text.gpu_names import named_gpus
 from esnode.views.text.job_causes import CLOCK_CAUSES, unused_gpus_text
 from esnode.views.text.jobs import job_state, stuck_jobs_text
 from esnode.views.text.queue import position_text, start_text
-from esnode.views.text.text import duration, one_line
+from esnode.views.text.text import one_line
 from esnode.views.text.training import training_lines
 
 if TYPE_CHECKING:

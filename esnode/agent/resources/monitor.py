@@ -199,6 +199,6 @@ def _name_largest(uses: Iterable[_JobUse], used: int, format_amount: Callable[[i
 
 
 def _size(size_bytes: int) -> str:
-    from esnode.views.text.text import size  # a healthy agent never loads the display package
+    from esnode.base.text import size
 
     return size(size_bytes)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base.members import RESPONDING_STATES
+from esnode.base.text import counted
 from esnode.cli.cluster.enrolment import default_node_name, request_join, warn_of_settings
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.fips import require_cluster_hash
@@ -376,7 +377,7 @@ def _invite_summary(
     serial = invite_serial(token)
     count = "any number of machines"
     if uses is not None:
-        count = f"{uses} machine{'' if uses == 1 else 's'}"
+        count = counted(uses, "machine")
     named = f" named {prefix}..." if prefix else ""
     seeds = f", seeds {', '.join(token.seeds)}" if token.seeds else ""
     return (

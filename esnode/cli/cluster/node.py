@@ -6,6 +6,7 @@ In the node's row, each measurement is a dictionary with a `value`, its `source`
 
 from cluster.base.members import RESPONDING_STATES
 from cluster.status.conditions import ConditionDocument
+from esnode.base.text import UNKNOWN, percent
 from esnode.model.documents.cluster import MemberStatus
 from esnode.views.text.cluster_text import (
     Painter,
@@ -17,11 +18,10 @@ from esnode.views.text.cluster_text import (
     find,
     long_watts,
     of_total,
-    percent,
     quantity,
     short_duration,
 )
-from esnode.views.text.text import UNKNOWN, labelled
+from esnode.views.text.text import labelled
 
 
 def render_node(node: MemberStatus, *, units: Units, paint: Painter) -> str:

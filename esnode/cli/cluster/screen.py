@@ -18,6 +18,7 @@ from typing import Any, cast
 
 from cluster.base.members import ALL_STATES, RESPONDING_STATES, SILENT_STATES
 from cluster.base.structs import dataclass
+from esnode.base.text import UNKNOWN, percent
 from esnode.model.documents.cluster import (
     ClusterStatus,
     ClusterSummary,
@@ -33,7 +34,6 @@ from esnode.views.text.cluster_text import (
     find,
     long_watts,
     partial_count,
-    percent,
     quantity,
     short_duration,
     whole_figure,
@@ -54,7 +54,7 @@ from esnode.views.text.power import usable_prefix
 from esnode.views.text.rows import RowT
 from esnode.views.text.site_tree import fold_tree, indented_name, notes_of, overview_rows
 from esnode.views.text.table import TableStyle, choose_columns, lay_out, with_left_out
-from esnode.views.text.text import UNKNOWN, at_width, table
+from esnode.views.text.text import at_width, table
 from esnode.views.text.verdict import protection_counts, verdict_lines, work_lines, worst_work
 
 _RACKS_SHOWN_MAX = 4

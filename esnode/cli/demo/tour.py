@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 from cluster.migration.policy import STEADY_SECONDS
 from esnode.base.clock import boottime_seconds, monotonic_seconds, unix_seconds
+from esnode.base.text import number
 from esnode.cli.cluster.screen import warnings
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
 from esnode.cli.demo.console import Caption, demo_console
@@ -32,7 +33,7 @@ from esnode.model.documents.cluster import ClusterWarning
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.sdk.jobs.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.views.text.table import TableStyle
-from esnode.views.text.text import number, table
+from esnode.views.text.text import table
 
 STEP_TIMEOUT_SECONDS = 120.0
 _Found = TypeVar("_Found")

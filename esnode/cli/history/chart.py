@@ -3,9 +3,10 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from esnode.base.text import duration
 from esnode.base.times import utc_text
 from esnode.model.documents.history import HistoryDocument
-from esnode.views.text.text import duration, one_line
+from esnode.views.text.text import one_line
 
 AXIS_WIDTH = 10
 _SUMMARY: Final = ("min", "mean", "max", "last")

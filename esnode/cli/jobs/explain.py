@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esnode.base.text import duration
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.placement_table import places_table, term_name, term_value
 from esnode.cli.jobs.routing import locate_job, with_routing
@@ -36,7 +37,7 @@ from esnode.sdk.jobs.job_search import whereabouts
 from esnode.sdk.jobs.jobs import fetch_trace
 from esnode.views.text.gpu_names import named_gpus
 from esnode.views.text.jobs import job_state
-from esnode.views.text.text import duration, one_line, sanitize_document, table
+from esnode.views.text.text import one_line, sanitize_document, table
 from esnode.views.text.training import figure
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ import time
 from collections.abc import Iterator, Mapping
 
 from esnode.base.clock import monotonic_seconds
+from esnode.base.text import duration
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE
 from esnode.cli.shared.text import echo
 from esnode.client import AgentRefused, AgentUnreachable
@@ -28,7 +29,7 @@ from esnode.sdk.base.errors import EsnodeError
 from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.job_search import locate_job
 from esnode.views.text.queue import queue_sentences
-from esnode.views.text.text import duration, one_line
+from esnode.views.text.text import one_line
 
 STDIN, STDOUT, _STDERR = 0, 1, 2
 _PAUSE_SECONDS_MIN = 0.004

@@ -14,6 +14,7 @@ import click
 
 from cluster.base import system
 from esnode.base.inputs.errors import BadValue, shortened, shortened_list
+from esnode.base.text import duration, exact_duration
 from esnode.cli.jobs.routing import with_routing
 from esnode.cli.jobs.secrets import without_values
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
@@ -33,8 +34,7 @@ from esnode.sdk.jobs.job_search import (
     locate_job,
 )
 from esnode.sdk.jobs.jobs import fetch_job, user_of
-from esnode.views.text.queue import limit_text
-from esnode.views.text.text import duration, one_line
+from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from esnode.sdk.base.session import Session
@@ -187,7 +187,7 @@ def time_limit(
             note(f"{document['name']} has {duration(left)} left")
         return document
 
-    outcome = f"{'extended by' if is_added else 'limited to'} {limit_text(seconds)}"
+    outcome = f"{'extended by' if is_added else 'limited to'} {exact_duration(seconds)}"
     outcome = outcome if seconds else "set to run without a limit"
     change_jobs(
         ctx, socket_path, selector, send, outcome, as_json=as_json, bulk={"time_limit": body}

@@ -17,6 +17,7 @@ import click
 
 from cluster.migration.effects import MigrationStep
 from esnode.base.clock import monotonic_seconds, unix_seconds
+from esnode.base.text import UNKNOWN, duration, size
 from esnode.cli.jobs.placement_table import options_text
 from esnode.cli.jobs.routing import job_operator, locate_job, with_routing
 from esnode.cli.jobs.scheduler_jobs import find_runs, migrate_run, migration_table
@@ -36,7 +37,7 @@ from esnode.model.job_states import ReplacementStage
 from esnode.model.routes.migration import MIGRATIONS
 from esnode.sdk.base.progress import Progress
 from esnode.sdk.jobs.job_search import LocatedJob
-from esnode.views.text.text import UNKNOWN, duration, size, table
+from esnode.views.text.text import table
 
 if TYPE_CHECKING:
     from esnode.sdk.jobs.migration import MigrationPlan

@@ -6,9 +6,10 @@ A node's score is a weighted sum of *terms*, such as efficiency. Each term has a
 
 from collections.abc import Sequence
 
+from esnode.base.text import UNKNOWN
 from esnode.model.documents.jobs import ScoreValue
 from esnode.model.documents.migrations import MigrationOption, MigrationOptions
-from esnode.views.text.text import UNKNOWN, table
+from esnode.views.text.text import table
 
 _NAMES = {
     "work per watt": "efficiency",

@@ -4,6 +4,7 @@ import json
 
 import click
 
+from esnode.base.text import UNKNOWN
 from esnode.cli.cluster.admission import operator_session, with_signing_options
 from esnode.cli.jobs.routing import locate_job, with_routing
 from esnode.cli.shared.context import EXIT_DEGRADED
@@ -11,7 +12,7 @@ from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo
 from esnode.model.documents.migrations import PeerJobState
-from esnode.views.text.text import UNKNOWN, table
+from esnode.views.text.text import table
 
 FOLLOW_SECONDS = 30.0
 

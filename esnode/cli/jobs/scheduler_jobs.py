@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
+from esnode.base.text import UNKNOWN, duration
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.forwarding import endpoint_for_node
 from esnode.cli.shared.interrupts import message_on_interrupt
@@ -24,7 +25,7 @@ from esnode.model.routes.jobs import CLUSTER_JOBS
 from esnode.model.routes.migration import MIGRATE_SCHEDULER_JOB, SCHEDULER
 from esnode.model.routes.route import Query, Route
 from esnode.views.text.efficiency import joules_text
-from esnode.views.text.text import UNKNOWN, duration, table
+from esnode.views.text.text import table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

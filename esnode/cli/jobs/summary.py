@@ -2,18 +2,17 @@
 
 import os
 
+from esnode.base.text import counted, exact_duration
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.references import expanded_path
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.time_limits import parse_time_limit
-from esnode.jobs.model.user_limits import gpus_text
 from esnode.model.documents.jobs import JobDocument
-from esnode.views.text.queue import limit_text
 
 
 def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool) -> str:
     """Name the GPUs, the time limit and the directory."""
-    gpus = gpus_text(spec.gpu_count)
+    gpus = counted(spec.gpu_count, "GPU")
     if not spec.gpu_count:
         gpus = "no GPU" if has_chosen_gpus else "no GPU (add --gpus 1)"
     # The agent gives a job without a limit the longest that its user may have.
@@ -23,7 +22,7 @@ def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool)
     )
     parts = [
         f"gets {gpus}",
-        f"stops after {limit_text(seconds)}" if seconds else "has no time limit",
+        f"stops after {exact_duration(seconds)}" if seconds else "has no time limit",
         f"runs in {_directory(spec)}",
     ]
     if spec.log_copy_path:

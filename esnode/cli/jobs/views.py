@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode.base.clock import unix_seconds
+from esnode.base.text import UNKNOWN, duration, number, size
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.cluster_jobs import TIMEOUT_SECONDS
 from esnode.cli.jobs.routing import locate_job, with_routing
@@ -46,7 +47,7 @@ from esnode.views.text.columns import Column
 from esnode.views.text.jobs import JOB_COLUMNS, format_state, job_reason, job_state
 from esnode.views.text.queue import queue_sentences, with_time_left
 from esnode.views.text.table import TableStyle, lay_out
-from esnode.views.text.text import UNKNOWN, duration, number, one_line, size, table
+from esnode.views.text.text import one_line, table
 from esnode.views.text.training import progress_text, rate_text, training_columns
 
 if TYPE_CHECKING:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 import click
 
+from esnode.base.text import counted
 from esnode.cli.jobs.routing import with_routing
 from esnode.cli.jobs.secrets import without_values
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
@@ -84,11 +85,8 @@ def _count_line(jobs: Sequence[JobDocument]) -> str:
     counts = Counter(map(job_state, jobs))
     results = [f"{counts.pop(JobState.SUCCEEDED, 0):,} succeeded"]
     results += [f"{count:,} {state}" for state, count in counts.most_common()]
-    parts = [f"waited for {_jobs_text(len(jobs))}: {', '.join(results)}"]
+    parts = [f"waited for {counted(len(jobs), 'job')}: {', '.join(results)}"]
     if killed_count := sum(bool(job.get("oom_warning")) for job in jobs):
-        parts.append(f"the kernel killed a process in {_jobs_text(killed_count)} (out of memory)")
+        killed = counted(killed_count, "job")
+        parts.append(f"the kernel killed a process in {killed} (out of memory)")
     return "; ".join(parts)
-
-
-def _jobs_text(count: int) -> str:
-    return "1 job" if count == 1 else f"{count:,} jobs"

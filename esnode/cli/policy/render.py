@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import TypeVar
 
+from esnode.base.text import UNKNOWN, counted, duration, number
 from esnode.cli.policy.outputs import BacktestRow, PlanOutput, StatusOutput
 from esnode.cli.shared.text import echo
 from esnode.model.documents.policies import (
@@ -23,7 +24,7 @@ from esnode.model.documents.policies import (
 )
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.efficiency import WORKLOAD_COLUMNS, energy_text, figure_text
-from esnode.views.text.text import UNKNOWN, duration, labelled, number, sanitize_document, table
+from esnode.views.text.text import labelled, sanitize_document, table
 
 _Document = TypeVar("_Document")
 
@@ -49,7 +50,7 @@ def plan_sections(plan: PlanOutput) -> Iterator[str]:
     total = sum(node["gpu_count"] for node in nodes)
     where = "this node"
     if is_cluster:
-        where = f"{len(nodes)} node{'s' if len(nodes) > 1 else ''}"
+        where = counted(len(nodes), "node")
     yield f"Profile {plan['name']} selects {selected} of {total} GPUs on {where}."
     changes = [_change(change) for change in plan["changes"]]
     yield "\n".join(f"  {sign} {text}" for sign, text in changes)
@@ -111,7 +112,7 @@ def _by_nodes(
 def _firing(counts: dict[str, int] | None) -> str:
     if counts is None:
         return UNKNOWN
-    parts = (f"{name} ({count} GPU{'s' if count > 1 else ''})" for name, count in counts.items())
+    parts = (f"{name} ({counted(count, 'GPU')})" for name, count in counts.items())
     return ", ".join(parts) or "none"
 
 

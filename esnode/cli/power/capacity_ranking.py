@@ -9,6 +9,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import UNKNOWN, kilowatts_text, percent_text, rounded_duration
 from esnode.cli.power import capacity_verdict as verdict
 from esnode.cli.power.capacity_screen import fallback_lines
 from esnode.cli.shared.text import fitted
@@ -21,7 +22,7 @@ from esnode.model.documents.capacity import (
 )
 from esnode.power.forecast.outlook import GROWTH_SPEED_RATIO
 from esnode.sdk import InvalidRequest, Rejected
-from esnode.views.text.text import UNKNOWN, table
+from esnode.views.text.text import table
 
 if TYPE_CHECKING:
     from esnode.views.text.html_page import Page
@@ -150,9 +151,9 @@ def _row(rack: RackCapacity) -> list[str]:
         _name(rack),
         str(len(rack["demand"])),
         str(sum(node["gpus"] or 0 for node in rack["demand"])),
-        verdict.percent(recording["coverage_ratio"] if recording else None),
-        verdict.kilowatts(rack["budget_watts"]),
-        verdict.kilowatts(recording["highest_watts"]) if recording else UNKNOWN,
+        percent_text(recording["coverage_ratio"] if recording else None),
+        kilowatts_text(rack["budget_watts"]),
+        kilowatts_text(recording["highest_watts"]) if recording else UNKNOWN,
         _time_above_budget(rack, recording) if recording else UNKNOWN,
         verdict.gain_range(gain) if gain else UNKNOWN,
         UNKNOWN if more_nodes is None else str(more_nodes),
@@ -163,7 +164,7 @@ def _row(rack: RackCapacity) -> list[str]:
 def _time_above_budget(rack: RackCapacity, recording: RecordedPeriod) -> str:
     seconds = recording["above_budget_seconds"]
     if seconds:
-        return verdict.duration(seconds)
+        return rounded_duration(seconds)
     return "possibly" if verdict.may_have_exceeded(rack) else "never"
 
 
@@ -179,7 +180,7 @@ def _setup(rack: RackCapacity) -> str:
         return "fallback too low"
     setup = "strict budget"
     if recommended["method"] == "peak":
-        setup = f"peak of {verdict.kilowatts(outlook['peak_watts'])}"
+        setup = f"peak of {kilowatts_text(outlook['peak_watts'])}"
     if outlook["is_after_calibration"]:
         setup += ", calibrated"
     if outlook["are_limits_lifted"]:

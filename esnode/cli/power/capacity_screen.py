@@ -9,15 +9,22 @@ conclusions. The nodes' *floors* are their lowest caps, which must fit the budge
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from esnode.base.text import (
+    UNKNOWN,
+    counted,
+    kilowatts_text,
+    number,
+    percent_text,
+    rounded_duration,
+    sentence_list,
+)
 from esnode.cli.power import capacity_verdict as verdict
-from esnode.cli.power.capacity_verdict import NAMES, percent
-from esnode.cli.power.text import whole_watts
+from esnode.cli.power.capacity_verdict import NAMES
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import fitted
 from esnode.model.documents.capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
-from esnode.sdk.base.text import sentence_list
 from esnode.views.text.bars import ratio_bars
-from esnode.views.text.text import UNKNOWN, labelled, table
+from esnode.views.text.text import labelled, table
 
 if TYPE_CHECKING:
     from esnode.views.text.html_page import Page
@@ -256,7 +263,7 @@ def _draw_chart(document: RackCapacity) -> tuple[str, str]:
         draws = recording["highest_draws"]
         # The last value is repeated at the end of the recording, so that its interval is drawn.
         series["Highest draw"] = html.BLUE, points([*draws, {**draws[-1], "at": recording["to"]}])
-        step = verdict.duration(recording["step_seconds"])
+        step = rounded_duration(recording["step_seconds"])
         notes.append(f"Each interval shows its highest mean over {step}. A gap has no readings.")
 
     # The budget and the peak are horizontal lines from the first time to the last.
@@ -277,10 +284,9 @@ def _second_feed_lines(document: RackCapacity) -> Iterator[str]:
         if row["one_feed_speed_ratio"] is None:
             yield f"{subject}: the floors do not fit one feed."
             continue
-        plural = "" if row["nodes"] == 1 else "s"
-        text = f"{subject}: {row['nodes']} node{plural} at {percent(row['speed_ratio'])}"
+        text = f"{subject}: {counted(row['nodes'], 'node')} at {percent_text(row['speed_ratio'])}"
         if row["form"] != "ordinary" or row["one_feed_speed_ratio"] != row["speed_ratio"]:
-            text += f", or {percent(row['one_feed_speed_ratio'])} with a feed lost"
+            text += f", or {percent_text(row['one_feed_speed_ratio'])} with a feed lost"
         if row["form"] == "b":
             text += ". A lost feed can overload the other breaker for seconds"
         yield f"{text}."
@@ -302,12 +308,13 @@ def fallback_lines(document: RackCapacity) -> Iterator[str]:
     else:
         plural = "" if room == 1 else "s"
         yield (
-            f"{opening}, the present nodes run at {percent(fallback['speed_ratio'])}, or "
-            f"{percent(fallback['full_load_speed_ratio'])} if all are busy. At their lowest "
+            f"{opening}, the present nodes run at {percent_text(fallback['speed_ratio'])}, or "
+            f"{percent_text(fallback['full_load_speed_ratio'])} if all are busy. At their lowest "
             f"limits, {room or 'no'} more node{plural} would fit within the fallback."
         )
     if speed := fallback["added_speed_ratio"]:
-        yield f"With {fallback['added_nodes']} more and a feed lost, nodes run at {percent(speed)}."
+        added_count = fallback["added_nodes"]
+        yield f"With {added_count} more and a feed lost, nodes run at {percent_text(speed)}."
 
 
 def _range_lines(document: RackCapacity) -> Iterator[str]:
@@ -359,10 +366,10 @@ def _table(document: RackCapacity) -> tuple[list[str], list[list[str]]]:
         [
             str(row["nodes"]),
             f"+{row['added_nodes']}" if row["added_nodes"] else "none",
-            *(percent(speed_of(row, name)) for name in methods),
-            whole_watts(row["gpu_watts"]),
+            *(percent_text(speed_of(row, name)) for name in methods),
+            number(row["gpu_watts"]),
             UNKNOWN if row["total_work_nodes"] is None else f"{row['total_work_nodes']:.2f}",
-            percent(row["full_load_speed_ratio"]),
+            percent_text(row["full_load_speed_ratio"]),
             remark(row),
         ]
         for row in rows
@@ -374,7 +381,7 @@ def _table(document: RackCapacity) -> tuple[list[str], list[list[str]]]:
 def _legend(document: RackCapacity) -> list[tuple[str, str]]:
     outlook = document["outlook"]
     methods = _methods(document)
-    peak = verdict.kilowatts(outlook["peak_watts"] or 0)
+    peak = kilowatts_text(outlook["peak_watts"] or 0)
     legend = [(_COLUMNS[name], _MEANINGS[name].format(peak=peak)) for name in methods]
     method = outlook.get("method", methods[-1])
     shown = "esnode without a peak" if method == "strict" else NAMES[method]
@@ -414,8 +421,7 @@ def _demand_lines(document: RackCapacity) -> list[str]:
     if serving := [node for node in nodes if node.get("serving_gpus")]:
         count = sum(node["serving_gpus"] for node in serving)
         where = sentence_list([node["node"] for node in serving])
-        plural = "" if count == 1 else "s"
-        lines.append(f"Includes the present serving reserve of {count} GPU{plural} on {where}.")
+        lines.append(f"Includes the present serving reserve of {counted(count, 'GPU')} on {where}.")
     if problem := document["enforcement_problem"]:
         lines.append(f"! Rack {document['rack']}: {problem}.")
         lines.append(
@@ -428,7 +434,7 @@ def _demand_lines(document: RackCapacity) -> list[str]:
 
     # A fraction below 1% is shown as 1%, because 0% would deny the estimate.
     capped = [
-        f"{node['node']} ({percent(max(0.01, node['estimated_ratio']))} of samples)"
+        f"{node['node']} ({percent_text(max(0.01, node['estimated_ratio']))} of samples)"
         for node in nodes
         if node["estimated_ratio"]
     ]

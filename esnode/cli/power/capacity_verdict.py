@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from cluster.power.domain_ids import domain_id_of, domain_kind
+from esnode.base.text import UNKNOWN, counted, kilowatts_text, percent_text, rounded_duration
 from esnode.model.documents.capacity import (
     Alternative,
     CapacityGain,
@@ -20,7 +21,6 @@ from esnode.model.documents.capacity import (
 )
 from esnode.power.forecast.outlook import GAIN_POINTS_MIN
 from esnode.power.forecast.work_tally import BUSIEST_RATIO
-from esnode.views.text.text import UNKNOWN
 
 _SHORT_RECORD = timedelta(hours=23)
 """Less than a day, because `--since 1d` covers slightly less."""
@@ -32,7 +32,7 @@ NAMES: dict[Method, str] = {
     "peak": "esnode with the peak",
 }
 _PLAUSIBLE_WATTS_MIN = 500
-"""A smaller budget was probably meant in kilowatts."""
+"""A smaller budget was probably meant in kilowatts_text."""
 _AMPLE_SPEED_RATIO = 0.985
 """Caps that leave more than this fraction of the speed leave nothing to gain."""
 _CASES = {
@@ -50,34 +50,11 @@ way, so the advice on a strict budget states only a bound for that gain. `least_
 """
 
 
-def percent(ratio: float | None) -> str:
-    """Format a ratio."""
-    return UNKNOWN if ratio is None else f"{100 * ratio:.0f}%"
-
-
-def kilowatts(watts: float) -> str:
-    """Format a rack's power."""
-    return f"{watts / 1000:,.{1 if watts >= 10_000 else 2}f} kW"
-
-
-def duration(seconds: float) -> str:
-    """Format a duration in a unit that suits it."""
-    units = ((86400, "days"), (3600, "hours"), (60, "minutes"))
-    for size, unit in units:
-        if seconds >= 2 * size:
-            return f"{round(seconds / size, 1):g} {unit}"
-    return f"{round(seconds, 1):g} seconds"
-
-
 def gain_range(gain: CapacityGain) -> str:
     """Format a gain's range over the measured speed curves."""
     low = round(gain["low_points"])
     high = round(gain["high_points"])
     return " to ".join(f"{points:+}" if points else "0" for points in sorted({low, high}))
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def _minute(time: str) -> str:
@@ -93,7 +70,7 @@ def speed_range(outlook: CapacityOutlook, method: Method) -> str:
     """Format the present nodes' speed, as a range if their demand is partly unknown."""
     ends = [outlook["rows"][0], *_least_demand(outlook)]
     speeds = sorted(speed for end in ends if (speed := speed_of(end, method)) is not None)
-    return " to ".join(dict.fromkeys(map(percent, speeds))) or UNKNOWN
+    return " to ".join(dict.fromkeys(map(percent_text, speeds))) or UNKNOWN
 
 
 def _least_demand(outlook: CapacityOutlook) -> list[Alternative]:
@@ -113,7 +90,7 @@ def unknown_demand(document: RackCapacity) -> str:
     unread_gpus_count = sum(node.get("unread_gpus", 0) for node in nodes)
     unread_nodes_count = sum(node["source"] == "assumed" for node in nodes)
     counts = ((unread_nodes_count, "node"), (unread_gpus_count, "GPU"))
-    unread = " and ".join(_counted(count, noun) for count, noun in counts if count)
+    unread = " and ".join(counted(count, noun) for count, noun in counts if count)
     causes = [f"readings of {unread} are missing"] if unread else []
     if not unread or outlook["are_limits_lifted"] or any(node["estimated_ratio"] for node in nodes):
         causes.append("power limits held GPUs back")
@@ -133,10 +110,10 @@ def what_was_read(document: RackCapacity) -> Iterator[str]:
     """Yield the nodes, GPUs, period and coverage, if anything was recorded."""
     if recording := document.get("recording"):
         yield (
-            f"Read {_counted(recording['nodes'], 'node')} with "
-            f"{_counted(recording['gpus'], 'GPU')}, from {_minute(recording['from'])} to "
+            f"Read {counted(recording['nodes'], 'node')} with "
+            f"{counted(recording['gpus'], 'GPU')}, from {_minute(recording['from'])} to "
             f"{_minute(recording['to'])} UTC. Readings cover "
-            f"{percent(recording['coverage_ratio'])} of that period."
+            f"{percent_text(recording['coverage_ratio'])} of that period."
         )
 
 
@@ -153,19 +130,19 @@ def recorded_draw(document: RackCapacity) -> Iterator[str]:
         basis = "estimated from the GPUs"
     above = recording["above_budget_seconds"]
     bound = "its assumed part" if document.get("is_part_assumed") else "the budget"
-    verdict = f"above {bound} for {duration(above)}" if above else f"never above {bound}"
+    verdict = f"above {bound} for {rounded_duration(above)}" if above else f"never above {bound}"
     noun = domain_kind(domain_id_of(document["rack"])) if document["rack"] else "rack"
-    highest = kilowatts(recording["highest_watts"])
+    highest = kilowatts_text(recording["highest_watts"])
     gaps = ""
     if recording["coverage_ratio"] < 0.99:
         verdict = verdict if above else f"not seen above {bound}"
         gaps = " The draw during gaps is unknown; a missing GPU or node counts at its mean."
     verdict = f"was {verdict}"
     if highest_watts_max := recording.get("highest_watts_max"):
-        highest = f"{highest} to {kilowatts(highest_watts_max)}"
+        highest = f"{highest} to {kilowatts_text(highest_watts_max)}"
         gaps = ""
         if above:
-            verdict = f"was above {bound} for at least {duration(above)}"
+            verdict = f"was above {bound} for at least {rounded_duration(above)}"
         elif may_have_exceeded(document):
             verdict = f"may have been above {bound}"
     yield (
@@ -178,7 +155,7 @@ def growth(outlook: CapacityOutlook) -> Iterator[str]:
     """Yield how many nodes esnode can add, beside the best fixed limits."""
     if not (added := outlook.get("added_nodes")):
         return
-    speed = percent(outlook["growth_speed_ratio"])
+    speed = percent_text(outlook["growth_speed_ratio"])
     if not any(added.values()):
         # The first row is for the present number of nodes.
         present = (speed_of(outlook["rows"][0], method) for method in NAMES)
@@ -187,7 +164,7 @@ def growth(outlook: CapacityOutlook) -> Iterator[str]:
             is_range = any(" to " in speed_range(outlook, method) for method in NAMES)
             premise = "at the highest possible demand, " if is_range else ""
             yield (
-                f"No more nodes fit: {premise}the present nodes reach at most {percent(best)} "
+                f"No more nodes fit: {premise}the present nodes reach at most {percent_text(best)} "
                 f"speed, below the target of {speed}."
             )
         else:
@@ -199,7 +176,7 @@ def growth(outlook: CapacityOutlook) -> Iterator[str]:
     best_count = max(strict_count, added["peak"] or 0)
     setup = "a strict budget" if best_count else "esnode"
     if best_count > strict_count:
-        setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
+        setup = f"a peak of {kilowatts_text(outlook['peak_watts'])}"
         setup += f" ({strict_count or 'none'} with a strict budget)"
     fixed = NAMES["best_fixed"]
     fixed_count = added["best_fixed"] or 0
@@ -225,13 +202,13 @@ def _benefit(outlook: CapacityOutlook) -> str:
     points = round(gain["points"])
     if points >= GAIN_POINTS_MIN:
         return (
-            f"The gain over {NAMES[gain['against']]} is {_counted(points, 'point')} of speed "
+            f"The gain over {NAMES[gain['against']]} is {counted(points, 'point')} of speed "
             f"(range: {gain_range(gain)})."
         )
     added = outlook["added_nodes"]
     if gain["against"] != "best_fixed" or added[gain["method"]] > added["best_fixed"]:
         return "It pays off once you add nodes."
-    comparison = f"are {_counted(-points, 'point')} faster" if points else "do as well"
+    comparison = f"are {counted(-points, 'point')} faster" if points else "do as well"
     return (
         f"The best fixed limits {comparison}, but they keep the budget only while demand stays as "
         "it was."
@@ -251,7 +228,7 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
     # a `command` if that set-up is also feasible.
     if row["missing_watts"]:
         yield (
-            f"With {_counted(row['nodes'], 'node')}, the budget is {row['missing_watts']:,} W too "
+            f"With {counted(row['nodes'], 'node')}, the budget is {row['missing_watts']:,} W too "
             "low even for the floors: the GPUs' lowest limits, plus a reserve for all other parts."
         )
         if (watts := document["budget_watts"]) < _PLAUSIBLE_WATTS_MIN:
@@ -270,7 +247,7 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
     elif advice["method"]:
         setup = "a strict budget"
         if advice["method"] == "peak":
-            setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
+            setup = f"a peak of {kilowatts_text(outlook['peak_watts'])}"
         benefit = _benefit(outlook)
         if advice.get("is_set"):
             yield f"The recommended set-up is already set: {setup}. {benefit}"
@@ -293,7 +270,7 @@ def _no_gain(document: RackCapacity) -> Iterator[str]:
     method: Method = "peak" if fits["peak"] > fits["strict"] else "strict"
     if fits[method] > max(fits["tuned_static"], outlook["rows"][0]["nodes"]):
         yield (
-            f"If {percent(document['fit_speed_ratio'])} speed is enough, {NAMES[method]} fits "
+            f"If {percent_text(document['fit_speed_ratio'])} speed is enough, {NAMES[method]} fits "
             f"{fits[method]} nodes in all, and tuned caps fit {fits['tuned_static']}."
         )
         return
@@ -327,13 +304,13 @@ def caveats(document: RackCapacity) -> Iterator[str]:
     row = outlook["rows"][0]
     yield from _premises(outlook)
     if worst := row.get("worst_job_speed_ratio"):
-        yield f"The slowest job runs at {percent(worst)}. Short jobs and bursts can lose more."
+        yield f"The slowest job runs at {percent_text(worst)}. Short jobs and bursts can lose more."
     if outlook["method"] == "peak" and document["peak_watts"] is None:
         yield "The breakers must be rated for the proposed peak. A contract may forbid it."
     for case in outlook.get("alternatives", ()):
-        speed = percent(case["peak_speed_ratio"])
+        speed = percent_text(case["peak_speed_ratio"])
         if case["case"] == "unmetered" and outlook["method"] == "peak" and row["speed_ratio"]:
-            is_slower = speed != percent(row["speed_ratio"])
+            is_slower = speed != percent_text(row["speed_ratio"])
             cost = f"; without them, the speed is {speed}" if is_slower else ""
             yield f"This assumes a rack meter or node meters{cost}."
     for assumption in document.get("assumptions", ()):
@@ -348,10 +325,11 @@ def comparisons(document: RackCapacity) -> Iterator[str]:
     yield from _premises(outlook)
     if (busiest := row.get("busiest_period_speed_ratio")) and row["speed_ratio"]:
         yield (
-            f"With {_counted(row['nodes'], 'node')}, {NAMES[outlook['method']]} runs at "
-            f"{percent(row['speed_ratio'])} speed on average, and at {percent(busiest)} in the "
-            f"busiest {percent(BUSIEST_RATIO)} of the time. The slowest job runs at "
-            f"{percent(row['worst_job_speed_ratio'])}; one that lasts only seconds can lose more."
+            f"With {counted(row['nodes'], 'node')}, {NAMES[outlook['method']]} runs at "
+            f"{percent_text(row['speed_ratio'])} speed on average, and at "
+            f"{percent_text(busiest)} in the busiest {percent_text(BUSIEST_RATIO)} of the time. "
+            f"The slowest job runs at {percent_text(row['worst_job_speed_ratio'])}; "
+            "one that lasts only seconds can lose more."
         )
     yield from _gains(document)
     yield from _nodes_that_fit(document)
@@ -382,7 +360,7 @@ def _gains(document: RackCapacity) -> Iterator[str]:
         if baseline != ("best_fixed" if method == "peak" else "tuned_static"):
             continue
         points = round(gain["points"])
-        subject = f"With {_counted(row['nodes'], 'node')}, {NAMES[method]}"
+        subject = f"With {counted(row['nodes'], 'node')}, {NAMES[method]}"
         other = NAMES[baseline]
         spread = f"Range: {gain_range(gain)}."
         if points > GAIN_POINTS_MIN:
@@ -408,7 +386,7 @@ def _nodes_that_fit(document: RackCapacity) -> Iterator[str]:
     ]
     # The first two methods need no meters.
     metered = f" Relying on meters: {', '.join(counts[2:])}." if len(counts) > 2 else ""
-    speed = percent(document["fit_speed_ratio"])
+    speed = percent_text(document["fit_speed_ratio"])
     yield f"Nodes that fit at {speed} speed: {', '.join(counts[:2])}.{metered}"
     if fits["strict"] and not fits["static"]:
         yield (
@@ -424,12 +402,12 @@ def _alternatives(outlook: CapacityOutlook) -> Iterator[str]:
             continue
         speeds = ((speed_of(case, key), name) for key, name in NAMES.items())
         text = ", ".join(
-            f"{percent(ratio)} with {name}" for ratio, name in speeds if ratio is not None
+            f"{percent_text(ratio)} with {name}" for ratio, name in speeds if ratio is not None
         )
         missing = f"the budget is {case['missing_watts']:,} W below what esnode reserves"
         added = case.get("added_nodes")
         if text and added and added != outlook.get("added_nodes"):
-            speed = percent(outlook["growth_speed_ratio"])
+            speed = percent_text(outlook["growth_speed_ratio"])
             text += f". More nodes at {speed}: {added['strict']} with esnode"
             if added["peak"] is not None:
                 text += f", {added['peak']} with the peak"
@@ -440,6 +418,6 @@ def short_record_warning(start: str, end: str) -> Iterator[str]:
     """Warn if the recorded period does not cover the daily cycle of the load."""
     if (span := datetime.fromisoformat(end) - datetime.fromisoformat(start)) < _SHORT_RECORD:
         yield (
-            f"! The record spans only {duration(span.total_seconds())}, and may miss the busiest "
-            "hours. Decide on a day or more."
+            f"! The record spans only {rounded_duration(span.total_seconds())}, and may miss "
+            "the busiest hours. Decide on a day or more."
         )

@@ -12,19 +12,19 @@ from collections.abc import Sequence
 
 from cluster.identity.limit_records import LimitAdded
 from esnode.base.clock import unix_seconds
+from esnode.base.text import duration, number, precise_percent_text
 from esnode.base.times import utc_text
 from esnode.cli.power.other_bounds import with_other_bounds
 from esnode.cli.power.slowdown import limit_effect
-from esnode.cli.power.text import figures, whole_watts
+from esnode.cli.power.text import figures
 from esnode.model.domain_draw import complete_watts
 from esnode.power.budgets.budgets import cap_changes, parked_slots
 from esnode.power.budgets.inventory import find_domain, read_domains
-from esnode.power.budgets.quantities import percent_text
 from esnode.power.curtailment.plan import RackTarget
 from esnode.sdk.base.context import PowerContext, read_domain_power, read_rack_power
 from esnode.sdk.base.session import Session
 from esnode.sdk.curtailment.limit_warnings import limit_notes, total_watts
-from esnode.views.text.text import duration, table
+from esnode.views.text.text import table
 
 
 def preview_limit(
@@ -102,8 +102,8 @@ def preview_limit(
 
 
 def _cells(name: str, budget: int, draw: float | None, watts: int) -> list[str]:
-    cut = percent_text(max(0.0, 1 - watts / budget))
-    return [name, whole_watts(budget), whole_watts(draw), whole_watts(watts), cut]
+    cut = precise_percent_text(max(0.0, 1 - watts / budget))
+    return [name, number(budget), number(draw), number(watts), cut]
 
 
 def _draw_watts(

@@ -10,6 +10,7 @@ import trio
 
 from cluster.base.structs import replace
 from cluster.power.meter import MeterState
+from esnode.base.text import UNKNOWN
 from esnode.cli.power.currents import current_lines
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.groups import CommandGroup
@@ -21,7 +22,6 @@ from esnode.drivers.meters.meter import NetworkMeter, empty_status
 from esnode.drivers.meters.spec import MeterSpec
 from esnode.model.readings.meters import MeterStatus
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.text import UNKNOWN
 
 CONCURRENT_POLLS_MAX = 32
 RETRY_SECONDS = 0.2

@@ -5,10 +5,10 @@ from math import ceil
 
 from cluster.base.ids import NodeId
 from cluster.power.ledger.commands import MILLION
+from esnode.base.text import sentence_list
 from esnode.power.forecast.domain_part import Setting
 from esnode.power.forecast.forecast import Forecast, forecast, gain_over
 from esnode.power.forecast.rack import is_metered, node_slots
-from esnode.sdk.base.text import sentence_list
 from esnode.sdk.forecast.demand import NodeReading, known_demands
 from esnode.sdk.forecast.strict_budget import strict_advice
 

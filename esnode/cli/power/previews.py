@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 from cluster.power.ledger.commands import MILLION, JoinCommand
 from cluster.power.ledger.layout import change_text
 from esnode.base.inputs.errors import shortened_list
-from esnode.cli.power.text import change_of, figures, name_or, whole_watts
+from esnode.base.text import UNKNOWN, number, precise_percent_text, sentence_list, watts_text
+from esnode.cli.power.text import change_of, figures, name_or
 from esnode.cli.shared.text import fitted
-from esnode.power.budgets.quantities import percent_text, watts_text
-from esnode.sdk.base.text import budget_text, parked_warnings, sentence_list
-from esnode.views.text.text import UNKNOWN, table
+from esnode.sdk.base.text import budget_text, parked_warnings
+from esnode.views.text.text import table
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
@@ -45,15 +45,13 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
             slot.slot,
             name_or(None if slot.machine is None else slot.machine.name, _occupant(slot)),
             _draw_text(slot.machine),
-            whole_watts(slot.floor_watts),
-            UNKNOWN if slot.share_ratio is None else percent_text(slot.share_ratio),
-            whole_watts(slot.first_cap_watts),
+            number(slot.floor_watts),
+            UNKNOWN if slot.share_ratio is None else precise_percent_text(slot.share_ratio),
+            number(slot.first_cap_watts),
         ]
         for slot in plan.slots
     ]
-    rows.append(
-        ["sum", "", "", whole_watts(plan.floors_watts), "", whole_watts(plan.first_caps_watts)]
-    )
+    rows.append(["sum", "", "", number(plan.floors_watts), "", number(plan.first_caps_watts)])
     head = ["SLOT", "NODE", "DRAWS NOW", "FLOOR", "SHARE", "FIRST CAP"]
     margin = _margin_text(plan)
     breakdown = [
@@ -68,8 +66,8 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
 def _draw_text(machine: "InventoryNode | None") -> str:
     """Format a node's present draw, marked if it is an estimate."""
     if machine is None or machine.draw_watts is None:
-        return whole_watts(None)
-    return ("~" if machine.is_draw_estimated else "") + whole_watts(machine.draw_watts)
+        return number(None)
+    return ("~" if machine.is_draw_estimated else "") + number(machine.draw_watts)
 
 
 def summarize_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
@@ -96,12 +94,12 @@ def preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | N
         [
             name_or(machine.name, "unnamed"),
             _draw_text(machine),
-            whole_watts(slot.floor_watts),
-            whole_watts(slot.first_cap_watts),
+            number(slot.floor_watts),
+            number(slot.first_cap_watts),
         ]
         for machine, slot in nodes
     ]
-    rows.append(["sum", "", whole_watts(plan.floors_watts), whole_watts(plan.first_caps_watts)])
+    rows.append(["sum", "", number(plan.floors_watts), number(plan.first_caps_watts)])
     margin = _margin_text(plan)
     breakdown = [
         ("  floors", watts_text(plan.floors_watts), "always kept for the nodes, even idle ones"),
@@ -113,7 +111,7 @@ def preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | N
 
 
 def _margin_text(plan: "GenesisPlan") -> str:
-    return percent_text(Fraction(plan.genesis.margin_ppm, MILLION))
+    return precise_percent_text(Fraction(plan.genesis.margin_ppm, MILLION))
 
 
 def _genesis_page(
@@ -178,7 +176,7 @@ def preview_restored_budget(
     """Preview a budget for a rack whose budget was removed. No node reports its shares."""
     # The nodes have no caps to compare, so the table lists only their floors.
     rows = [
-        [cap.slot, names.get(cap.node_id, cap.node_id.short), whole_watts(cap.floor_watts)]
+        [cap.slot, names.get(cap.node_id, cap.node_id.short), number(cap.floor_watts)]
         for cap in plan.changes
     ]
     peak = plan.command.peak_watts
@@ -208,7 +206,7 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
             "budget": watts_text(plan.budget_watts),
             **({"peak": watts_text(plan.peak_watts)} if plan.peak_watts else {}),
             "floors": watts_text(layout.charged_watts),
-            "margin": percent_text(Fraction(layout.margin_ppm, MILLION)),
+            "margin": precise_percent_text(Fraction(layout.margin_ppm, MILLION)),
             "shared": watts_text(layout.shared_watts(plan.peak_watts or plan.budget_watts)),
         }
         for layout in (plan.before, plan.after)
@@ -243,11 +241,11 @@ def _caps_table(
         [
             cap.slot,
             names.get(cap.node_id, cap.node_id.short),
-            whole_watts(cap.floor_watts),
-            whole_watts(cap.before_watts),
-            whole_watts(cap.after_watts),
+            number(cap.floor_watts),
+            number(cap.before_watts),
+            number(cap.after_watts),
             change_of(cap.before_watts, cap.after_watts),
-            whole_watts(cap.minimum_watts),
+            number(cap.minimum_watts),
             "parked" if cap.slot in parked else "",
         ]
         for cap in caps

@@ -13,6 +13,7 @@ from cluster.base.structs import replace
 from cluster.power.domain_ids import is_rack_domain
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.placeholders import only_name
+from esnode.base.text import UNKNOWN, percent
 from esnode.cli.power.meter_screen import render_meters
 from esnode.cli.power.text import figures, name_or
 from esnode.model.documents.draw import DomainDraw
@@ -30,15 +31,7 @@ from esnode.model.feedback import draw_prefix
 from esnode.model.power_states import SLOTS_WITHOUT_NODE, NodePowerState, SlotState
 from esnode.power.report.verdict import unmet_faults
 from esnode.views.text import fields
-from esnode.views.text.cluster_text import (
-    Units,
-    cell_text,
-    count,
-    figure,
-    long_watts,
-    percent,
-    quantity,
-)
+from esnode.views.text.cluster_text import Units, cell_text, count, figure, long_watts, quantity
 from esnode.views.text.columns import ALWAYS, Column, watts_text
 from esnode.views.text.draw import domain_draw_text, headroom_text
 from esnode.views.text.freeze import freeze_line
@@ -47,7 +40,7 @@ from esnode.views.text.node_power import gate_text, limit_author, limit_fault, n
 from esnode.views.text.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.views.text.rows import RowT
 from esnode.views.text.table import TableStyle, lay_out, with_left_out
-from esnode.views.text.text import UNKNOWN, at_width
+from esnode.views.text.text import at_width
 from esnode.views.text.verdict import coverage_lines, power_text, work_lines
 
 if TYPE_CHECKING:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from esnode.base.text import counted
 from esnode.cli.power.site_status import status
 from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.groups import CommandGroup
@@ -145,7 +146,7 @@ def apply(
     echo(text, err=bool(planned.steps))
     if planned.steps:
         count = len(planned.steps)
-        confirm(f"Apply {count} change{'s' if count > 1 else ''}?", is_sure=is_sure)
+        confirm(f"Apply {counted(count, 'change')}?", is_sure=is_sure)
     apply_plan(
         operator,
         planned,

@@ -13,6 +13,7 @@ from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.fallback import Fallback
 from cluster.power.ledger.layout import Layout
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import UNKNOWN, sentence_list
 from esnode.cli.power.preview_advice import compute_bound_note, peak_advice, site_limit_warnings
 from esnode.client import AgentEndpoint
 from esnode.power.budgets.budgets import BudgetPlan
@@ -29,7 +30,6 @@ from esnode.power.forecast.rack import (
     node_slots,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk.base.text import sentence_list
 from esnode.sdk.forecast.demand import NodeReading, known_demands, power_documents, read_demand
 from esnode.sdk.forecast.restrictions import node_warnings
 from esnode.sdk.forecast.slowdown import (
@@ -40,7 +40,7 @@ from esnode.sdk.forecast.slowdown import (
 from esnode.sdk.forecast.strict_budget import excess_notice, may_exceed_budget
 from esnode.sdk.power.unmet import planned_conditions, preview_lines, slot_floors
 from esnode.views.text.bars import ratio_bars
-from esnode.views.text.text import UNKNOWN, table
+from esnode.views.text.text import table
 
 _PRESENT_LOAD = "present load"
 _FULL_LOAD = "all GPUs busy"

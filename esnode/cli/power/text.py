@@ -2,13 +2,9 @@
 
 from collections.abc import Sequence
 
+from esnode.base.text import UNKNOWN
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.text import UNKNOWN, table
-
-
-def whole_watts(value: int | float | None) -> str:
-    """Format whole watts without abbreviation."""
-    return UNKNOWN if value is None else f"{value:,.0f}"
+from esnode.views.text.text import table
 
 
 def change_of(before: int | None, after: int | None) -> str:

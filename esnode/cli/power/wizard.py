@@ -10,18 +10,13 @@ import click
 from cluster.base.structs import replace
 from cluster.power.domain_ids import rack_domain_id
 from cluster.power.ledger.commands import MILLION, NAME_CHARACTERS_MAX
+from esnode.base.text import precise_percent_text
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.power.budgets.genesis import check_new
 from esnode.power.budgets.genesis_file import RackSpec, SlotSpec
 from esnode.power.budgets.proposal import propose, read_local_bounds
-from esnode.power.budgets.quantities import (
-    BadQuantity,
-    percent_text,
-    read_part,
-    read_watts,
-    read_weight,
-)
+from esnode.power.budgets.quantities import BadQuantity, read_part, read_watts, read_weight
 
 if TYPE_CHECKING:
     from esnode.sdk.base.context import PowerContext
@@ -118,6 +113,6 @@ def _margin(value: object) -> Fraction:
     margin = read_part(value)
     if margin > Fraction(1, 2):
         raise BadQuantity(
-            f"is {percent_text(margin)}; the margin can be at most half of the budget"
+            f"is {precise_percent_text(margin)}; the margin can be at most half of the budget"
         )
     return margin

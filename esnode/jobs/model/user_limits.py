@@ -2,6 +2,7 @@
 
 from cluster.base.structs import replace
 from cluster.migration.queue_rules import UserLimits
+from esnode.base.text import counted
 from esnode.jobs.model.spec import KEYS, JobSpec
 from esnode.jobs.model.time_limits import time_limit_text
 
@@ -21,7 +22,7 @@ def why_over_limits(spec: JobSpec, user: str, limits: UserLimits) -> str:
     """Return which limit a job exceeds; empty if none."""
     if limits.gpu_count is not None and spec.gpu_count > limits.gpu_count:
         return (
-            f"{user} may hold {gpus_text(limits.gpu_count)} at a time, and the job needs "
+            f"{user} may hold {counted(limits.gpu_count, 'GPU')} at a time, and the job needs "
             f"{spec.gpu_count}. {_SEE}"
         )
     if spec.time_limit_seconds and (
@@ -46,8 +47,3 @@ def why_priority_refused(priority: int, user: str, limits: UserLimits) -> str:
     if limits.priority is None or priority <= limits.priority:
         return ""
     return f"{user} may use priorities up to {limits.priority}, not {priority}. {_SEE}"
-
-
-def gpus_text(count: int) -> str:
-    """Return a number of GPUs with its noun."""
-    return "1 GPU" if count == 1 else f"{count} GPUs"

@@ -16,10 +16,10 @@ import msgspec
 
 from cluster.base.structs import dataclass, replace
 from cluster.migration.queue_rules import QueueRules
+from esnode.base.text import counted
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.state import JobTable
-from esnode.jobs.model.user_limits import gpus_text
 from esnode.jobs.placement.decisions import QueueStanding
 from esnode.jobs.placement.machine import NodeName
 from esnode.jobs.placement.own_report import (
@@ -340,7 +340,7 @@ class ClusterQueue:
 
     def limit_reason(self, user: str) -> str:
         """Return the pending reason of a job that its user's GPU limit holds back."""
-        limit = gpus_text(self._rules.limits_of(user).gpu_count or 0)
+        limit = counted(self._rules.limits_of(user).gpu_count or 0, "GPU")
         return f"{user} may hold {limit} at a time; see `esnode job limits`"
 
     def is_starting(self, job_id: JobId) -> bool:
@@ -395,7 +395,7 @@ class ClusterQueue:
         """Say how many GPUs of all nodes no job has or holds."""
         total_count = sum(report.gpu_count for report in self._reports.values())
         free_count = sum(self.plan.spare_gpus.values())
-        return f"{free_count} of the cluster's {gpus_text(total_count)} free"
+        return f"{free_count} of the cluster's {counted(total_count, 'GPU')} free"
 
     def _id_of(self, turn: Turn) -> str:
         if turn.owner == self.own_id:

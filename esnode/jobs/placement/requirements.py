@@ -4,6 +4,7 @@ import os
 from collections import Counter
 from collections.abc import Sequence
 
+from esnode.base.text import counted
 from esnode.base.user_folders import reach
 from esnode.jobs.model.program import NO_PROGRAM, PATH
 from esnode.jobs.model.spec import JobSpec
@@ -23,7 +24,7 @@ def is_selected(spec: JobSpec, node_id: str, name: str, rack: str) -> bool:
 
 def missing_hardware(spec: JobSpec, machine: NodeCapacity) -> str:
     """Return what the node lacks even when idle and healthy. Unknown values count as sufficient."""
-    gpus = f"{spec.gpu_count} GPU{'' if spec.gpu_count == 1 else 's'}"
+    gpus = counted(spec.gpu_count, "GPU")
     if spec.gpu_count > len(machine.gpus):
         return f"needs {gpus} on one node, but the node has {len(machine.gpus)}"
     if shortage := _gpu_shortage(spec, machine.gpus):

@@ -8,8 +8,8 @@ from decimal import Decimal
 from cluster.base.structs import dataclass
 from esnode.base.inputs.errors import BadValue, shortened
 from esnode.base.inputs.quantities import parse_amps, parse_ratio, parse_volts
+from esnode.base.text import watts_text
 from esnode.power.budgets.errors import PowerCommandError
-from esnode.power.budgets.quantities import watts_text
 
 _CONTINUOUS_RATIO = Decimal("0.8")
 """North American rule for continuous loads on breakers not listed for 100% (NEC 210.20(A))."""

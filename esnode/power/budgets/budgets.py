@@ -23,11 +23,11 @@ from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.rows import PowerDemand
 from cluster.power.units import SHARES_TOTAL, WATTS_MAX, PowerDomainId
 from esnode.base.inputs.ranges import choices_text
+from esnode.base.text import precise_percent_text, watts_text
 from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError
 from esnode.power.budgets.floors import needed_floors, needed_layout
 from esnode.power.budgets.inventory import InventoryDomain, InventoryNode
 from esnode.power.budgets.node_lookup import rack_of
-from esnode.power.budgets.quantities import percent_text, watts_text
 
 OVERSIZED_RATIO = 1.5
 """A budget above this multiple of the rack's maximum draw is probably a typing error."""
@@ -164,7 +164,7 @@ def _budget_too_low(
 ) -> PowerCommandError:
     """Return the error for a budget below the floors, with the lowest budget that would work."""
     layout = config.layout
-    margin = percent_text(layout.charged_margin_ppm / MILLION)
+    margin = precise_percent_text(layout.charged_margin_ppm / MILLION)
     advice = ""
     if replace(layout, pending={}).lowest_budget_watts < layout.lowest_budget_watts:
         cancel = f"esnode power slot cancel {domain_argument(config.domain_id)}"

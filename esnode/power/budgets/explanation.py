@@ -11,6 +11,7 @@ from typing import NamedTuple, cast
 
 from cluster.power.domain_ids import is_rack_domain
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import precise_percent_text, watts_text
 from esnode.model.documents.power import (
     CapStatus,
     DeviceStatus,
@@ -24,7 +25,6 @@ from esnode.model.feedback import UNCONFIRMED, draw_prefix
 from esnode.model.power_states import NodePowerState, SlotState
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.floors import explain_floor, is_reserve_contradicted
-from esnode.power.budgets.quantities import percent_text, watts_text
 
 PREFIX_DIGITS_MIN = 6
 _PAUSED_RATIO = 0.8
@@ -265,7 +265,7 @@ def _explain_allocation(
             "floor is unknown."
         )
     above = max(0, share - floor)
-    part = "" if not shared else f" ({percent_text(above / shared)} of the pool)"
+    part = "" if not shared else f" ({precise_percent_text(above / shared)} of the pool)"
     return (
         f"{name} is allocated {watts_text(share)} in {domain_id}: the {watts_text(floor)} floor of "
         f"slot {slot} plus {watts_text(above)} of shared power{part}."
@@ -346,7 +346,7 @@ def _explain_draw(cap: CapStatus) -> list[str]:
         mark = draw_prefix(source, is_estimated=cap.get("is_draw_estimated", False))
         sentences.append(
             f"The node draws {mark}{watts_text(round(draw))}, "
-            f"{percent_text(draw / in_force)} of its cap (source: {source})."
+            f"{precise_percent_text(draw / in_force)} of its cap (source: {source})."
         )
         if source == UNCONFIRMED:
             sentences.append(

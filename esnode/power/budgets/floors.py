@@ -12,12 +12,12 @@ from math import ceil
 from cluster.power.ledger.commands import ChangePrepared, Slot
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.layout import Layout
+from esnode.base.text import watts_text
 from esnode.model.documents.floors import FloorParts
 from esnode.model.documents.power import NodePowerStatus
 from esnode.model.feedback import UNCONFIRMED
 from esnode.power.budgets.floor_advice import ROUND_WATTS, round_up_to_step, suggested_floor_watts
 from esnode.power.budgets.inventory import InventoryNode
-from esnode.power.budgets.quantities import watts_text
 
 _SOURCES = {
     "server": "the default for a server",

@@ -30,12 +30,12 @@ from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import choices_text
+from esnode.base.text import precise_percent_text, watts_text
 from esnode.power.budgets.budgets import oversized_notes
 from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError, raise_if_any
 from esnode.power.budgets.genesis_file import RackSpec, SlotSpec
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.node_lookup import check_rack, find_machine, rack_of
-from esnode.power.budgets.quantities import percent_text, watts_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -215,8 +215,8 @@ def _floor_problems(spec: RackSpec) -> list[str]:
     minimum = -(-floors * MILLION // (MILLION - spec.margin_ppm))  # rounded up
     return [
         f"floors and static loads add up to {watts_text(floors)}; the budget of "
-        f"{watts_text(spec.budget_watts)}, less {percent_text(spec.margin_ppm / MILLION)} margin, "
-        f"is {watts_text(usable)}. The budget must be at least {watts_text(minimum)}"
+        f"{watts_text(spec.budget_watts)}, less {precise_percent_text(spec.margin_ppm / MILLION)} "
+        f"margin, is {watts_text(usable)}. The budget must be at least {watts_text(minimum)}"
     ]
 
 

@@ -3,8 +3,8 @@
 from fractions import Fraction
 
 from cluster.power.ledger.commands import MILLION
+from esnode.base.text import precise_percent_text
 from esnode.power.budgets.proposal import RackProposal
-from esnode.power.budgets.quantities import percent_text
 
 HEAD = """\
 # Rack power budget. Edit this file, then run `esnode power create --file THIS_FILE`.
@@ -33,7 +33,7 @@ def write_proposal(proposal: RackProposal) -> str:
     """Return the TOML text."""
     spec = proposal.spec
     _, _, rack = spec.domain_id.partition(":")
-    margin = percent_text(Fraction(spec.margin_ppm, MILLION))
+    margin = precise_percent_text(Fraction(spec.margin_ppm, MILLION))
     blocks = [
         HEAD,
         f'rack = "{rack}"\n'

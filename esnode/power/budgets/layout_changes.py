@@ -26,13 +26,13 @@ from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.layout import Layout, change_text
 from cluster.power.units import EMERGENCY_RATIO
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.power.budgets.blocked_udp import udp_advice
 from esnode.power.budgets.budgets import CapChange, cap_changes, parked_slots
 from esnode.power.budgets.errors import PowerCommandError, raise_if_any
 from esnode.power.budgets.floor_advice import round_up_to_step
 from esnode.power.budgets.inventory import InventoryDomain, InventoryNode
 from esnode.power.budgets.peaks import check_peak_margin
-from esnode.power.budgets.quantities import watts_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.units import WATTS_MAX
+from esnode.base.text import watts_text
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import InventoryNode
-from esnode.power.budgets.quantities import watts_text
 
 _USUAL_RATIO_MAX = 1.5
 """A peak above this multiple of the budget gets a note in the preview."""

@@ -58,14 +58,3 @@ def _quoting_errors(value: object) -> Iterator[None]:
         yield
     except BadValue as error:
         raise BadQuantity(f"{shortened(text)!r} {error}") from None
-
-
-def watts_text(watts: int) -> str:
-    """Format watts with thousands separators."""
-    return f"{watts:,} W"
-
-
-def percent_text(part: Fraction | float) -> str:
-    """Format a ratio as a percentage with at most one decimal."""
-    percent = float(part) * 100
-    return f"{percent:.0f}%" if abs(percent - round(percent)) < 0.05 else f"{percent:.1f}%"

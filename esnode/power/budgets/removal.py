@@ -12,10 +12,10 @@ from cluster.power.ledger.commands import BudgetSet
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.units import WATTS_MAX
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.model.documents.power import NodePowerStatus
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.layout_changes import check_no_pending_change
-from esnode.power.budgets.quantities import watts_text
 
 
 def plan_removal(

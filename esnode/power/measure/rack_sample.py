@@ -14,6 +14,7 @@ from cluster.base.structs import dataclass
 from cluster.power.domain_ids import is_rack_domain
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.meter import AGE_SECONDS_MAX, MeterState
+from esnode.base.inputs.errors import shortened_list
 from esnode.model.readings.snapshot import NodePower
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal
 from esnode.power.measure.uncapped_bound import EFFICIENCY
@@ -83,7 +84,8 @@ def sample_rack(
     if total.state is not MeterState.OK:
         problem = f"cannot be used: {total.reason}"
     elif missing:
-        problem = f"cannot be divided while the GPU draw of {_listed(missing)} is unknown"
+        names = shortened_list(sorted(missing), 1, is_literal=True)
+        problem = f"cannot be divided while the GPU draw of {names} is unknown"
     static_watts = _static_watts(configs, capped.keys(), members.keys())
     return RackSample(
         own_id=own_id,
@@ -158,8 +160,3 @@ def _reading(total: RackTotal, static_watts: float) -> NodePower | None:
         is_estimated=False,
         age_seconds=max(meter.age_seconds or 0.0 for meter in total.meters),
     )
-
-
-def _listed(names: Iterable[str]) -> str:
-    first, *others = sorted(names)
-    return f"{first} and {len(others)} more" if others else first

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from enum import StrEnum
 
 from cluster.power.regulator import BudgetControl
+from esnode.base.text import counted
 from esnode.model.documents.power import SlotStatus
 
 _SOURCE_LABELS = {"node_meter": "node meter", "rack_meter": "rack meter", "reserve": "no meter"}
@@ -62,7 +63,7 @@ def _sources_note(slots: Sequence[SlotStatus], noun: str) -> str:
     """Count the nodes by the source of the estimate that holds their mean."""
     counts = Counter(slot.get("feedback_source") for slot in slots)
     phrases = [
-        f"{label} on {counts[source]} node{'s' if counts[source] > 1 else ''}"
+        f"{label} on {counted(counts[source], 'node')}"
         for source, label in _SOURCE_LABELS.items()
         if counts[source]
     ]

@@ -39,12 +39,12 @@ from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.nesting import fixed_racks, nested_slot_name
 from cluster.power.units import WATTS_MAX, PowerDomainId
 from esnode.base.inputs.errors import first_errors
+from esnode.base.text import watts_text
 from esnode.model.releases import is_unsupported
 from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError, raise_if_any
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.layout_changes import floor_for, slot_name
 from esnode.power.budgets.nested_domains import check_any_member, check_domain_name, slots_by_rack
-from esnode.power.budgets.quantities import watts_text
 from esnode.power.site.divisions import division_excess
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.membership import Membership, plan_membership

@@ -16,10 +16,10 @@ from cluster.power.declarations import Declaration, leaves_of
 from cluster.power.domain_ids import is_rack_domain, rack_domain_id
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.units import PowerDomainId
+from esnode.base.text import watts_text
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.nested_domains import racks_under
-from esnode.power.budgets.quantities import watts_text
 from esnode.power.site.file import SiteDomain
 from esnode.power.site.names import name_in_file
 

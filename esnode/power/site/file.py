@@ -20,6 +20,7 @@ from esnode.base.inputs.errors import BadDocument, BadValue, first_errors, short
 from esnode.base.inputs.files import parse_document, read_file
 from esnode.base.inputs.names import fold_name, parse_name
 from esnode.base.inputs.scalars import scalar_text
+from esnode.base.text import watts_text
 from esnode.power.budgets.declared import (
     DeclaredRack,
     read_budget,
@@ -27,7 +28,6 @@ from esnode.power.budgets.declared import (
     read_static_loads,
 )
 from esnode.power.budgets.errors import PowerCommandError, raise_if_any
-from esnode.power.budgets.quantities import watts_text
 from esnode.power.site.names import domain_id_in_file
 from esnode.power.wiring.busway import busway_rating, derated
 from esnode.power.wiring.electrical import rack_rating

@@ -5,9 +5,9 @@ from difflib import get_close_matches
 
 from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.fallback import tolerance
-from esnode.power.budgets.quantities import watts_text
 from esnode.power.wiring.electrical import bank_limited_watts, cords_of, rack_rating
 from esnode.power.wiring.hazards import probable_busway_mistakes
 from esnode.power.wiring.loads import Load

@@ -16,7 +16,7 @@ from cluster.power.ledger.fallback import Fallback
 from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.portions import Portion
 from cluster.status.unmet import UnmetKind
-from esnode.power.budgets.quantities import watts_text
+from esnode.base.text import watts_text
 from esnode.power.unmet.kinds import TRAITS, Effect
 from esnode.power.unmet.rack import UnmetCondition
 from esnode.power.wiring.domains import current_domain_id

@@ -8,8 +8,8 @@ from cluster.power.feeds import BREAKER_RATIO
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.portions import Portions
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import counted, watts_text
 from esnode.power.budgets.fallback import percent_above
-from esnode.power.budgets.quantities import watts_text
 from esnode.power.wiring.electrical import (
     bank_breaker,
     bank_limited_watts,
@@ -101,7 +101,7 @@ def _breakers(signed: SignedWiring) -> Iterator[str]:
         yield "the listed phases"
     if wiring.banks is not None and wiring.banks.count:
         count = wiring.banks.count * max(1, len(wiring.pdus))
-        yield f"{count} bank{'s' if count > 1 else ''} of {wiring.banks.amps:f} A"
+        yield f"{counted(count, 'bank')} of {wiring.banks.amps:f} A"
     elif banks := wiring.circuits_of(CircuitKind.BANK):
         yield f"bank{'s' if len(banks) > 1 else ''} {shortened_list([bank.name for bank in banks])}"
     for busway, *_ in signed.busways:

@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass
+from esnode.base.text import counted
 from esnode.power.budgets.breakers import Breaker
 from esnode.power.wiring.ratings import Allowance
 
@@ -185,15 +186,15 @@ class Wiring:
         if self.is_spread:
             parts.append("every load on all phases")
         counts = Counter(circuit.kind for circuit in self.circuits)
-        parts += (_counted(count, kind) for kind, count in counts.items())
+        parts += (counted(count, kind) for kind, count in counts.items())
         if self.banks == NO_BANKS:
             parts.append("no banks")
         elif self.banks is not None:
-            parts.append(f"{_counted(self.banks.count, 'bank')} of {self.banks.amps:f} A")
+            parts.append(f"{counted(self.banks.count, 'bank')} of {self.banks.amps:f} A")
         if self.cords is not None:
-            parts.append(f"{_counted(self.cords.count, 'cord')} in a node")
+            parts.append(f"{counted(self.cords.count, 'cord')} in a node")
         if self.plugs:
-            parts.append(f"outlets of {_counted(len(self.plugs), 'load')}")
+            parts.append(f"outlets of {counted(len(self.plugs), 'load')}")
         if self.lines:
             parts.append(f"on the busway's {', '.join(self.lines).upper()}")
         return "; ".join(parts) or "not stated"
@@ -228,7 +229,3 @@ class Wiring:
         """Return the circuits that list a load under any of its names."""
         folded = {name.casefold() for name in names}
         return [circuit for circuit in self.circuits if not folded.isdisjoint(circuit.loads)]
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count} {noun}s" if count != 1 else f"1 {noun}"

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 from cluster.power.feeds import BREAKER_RATIO
 from esnode.base.inputs.errors import BadValue
+from esnode.base.text import watts_text
 from esnode.power.budgets.breakers import Breaker
-from esnode.power.budgets.quantities import watts_text
 
 NO_PEAK: Final = 0
 _ROUNDING_RATIO = 1.005

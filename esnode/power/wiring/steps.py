@@ -30,8 +30,8 @@ from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.portions import NO_PORTIONS, Portions, encode_portions
 from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.power.budgets.errors import PowerCommandError
-from esnode.power.budgets.quantities import watts_text
 from esnode.power.wiring.domains import (
     Configs,
     circuit_configs,

@@ -1,13 +1,6 @@
 """Phrases that plans and commands share."""
 
-from collections.abc import Sequence
-
-
-def sentence_list(words: Sequence[str]) -> str:
-    """Join words as "a, b and c"."""
-    if len(words) < 2:
-        return "".join(words)
-    return f"{', '.join(words[:-1])} and {words[-1]}"
+from esnode.base.text import sentence_list
 
 
 def reserved_floor_hint(domain_id: str, slot: str, floor_watts: int) -> str:

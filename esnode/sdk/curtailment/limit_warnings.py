@@ -18,6 +18,7 @@ from cluster.identity.limit_records import LimitAdded
 from cluster.power.domain_ids import is_rack_domain, rack_domain_id
 from cluster.power.regulator import SLACK_RATIO_MAX
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import precise_percent_text, sentence_list, watts_text
 from esnode.power.budgets.floors import (
     explain_floor,
     is_reserve_contradicted,
@@ -26,13 +27,11 @@ from esnode.power.budgets.floors import (
 )
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.nested_domains import racks_in
-from esnode.power.budgets.quantities import percent_text, watts_text
 from esnode.power.curtailment.plan import RackTarget
 from esnode.power.rack.slots import slot_of
 from esnode.power.report.status_limits import OVER
 from esnode.sdk.base.context import PowerContext
 from esnode.sdk.base.session import Session
-from esnode.sdk.base.text import sentence_list
 from esnode.sdk.curtailment.limit_status import fetch_limits
 
 
@@ -99,7 +98,8 @@ def shortfalls(
             budget = sum(target.config.budget_watts for target in group)
             lines.append(
                 f"{'the total' if is_total else group[0].rack} cannot go below "
-                f"{watts_text(reachable)}, a cut of {percent_text(1 - reachable / budget)}: that "
+                f"{watts_text(reachable)}, a cut of "
+                f"{precise_percent_text(1 - reachable / budget)}: that "
                 f"is {'the least that feedback can hold under ' if regulated else ''}its floors, "
                 "static loads and margin. For more, stop jobs or power nodes off. "
                 "`esnode power explain NODE` shows whether a floor can be lowered"

@@ -17,6 +17,7 @@ from typing import Literal, NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.power.feeds import BREAKER_RATIO
+from esnode.base.text import counted
 from esnode.power.forecast.calibration import freed_watts_max
 from esnode.power.forecast.demand import SLOPE_MAX, SLOPE_MIN
 from esnode.power.forecast.domain_part import Setting
@@ -54,10 +55,10 @@ class StatedGain(NamedTuple):
         if self.points is None and self.low_points is not None:
             return f"{self.low_points} to {self.high_points} points of speed"
         count = self.high_points if self.points is None else self.points
+        assert count is not None  # a cost has an estimate or a bound
         bound = "at most" if self.points is None else "about"
-        plural = "" if count == 1 else "s"
         spread = "" if self.low_points is None else f" ({self.low_points} to {self.high_points})"
-        return f"{bound} {count} point{plural} of speed{spread}"
+        return f"{bound} {counted(count, 'point')} of speed{spread}"
 
 
 class StrictCost(NamedTuple):

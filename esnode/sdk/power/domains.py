@@ -11,6 +11,7 @@ from cluster.power.units import WATTS_MAX, PowerDomainId
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.names import fold_name
 from esnode.base.inputs.ranges import expand_names
+from esnode.base.text import watts_text
 from esnode.power.budgets.budgets import find_domain_config
 from esnode.power.budgets.nested_domains import (
     check_domain_name,
@@ -18,7 +19,6 @@ from esnode.power.budgets.nested_domains import (
     racks_under,
 )
 from esnode.power.budgets.peaks import check_peak, check_peak_margin
-from esnode.power.budgets.quantities import watts_text
 from esnode.sdk.base.context import fetch_context
 from esnode.sdk.base.errors import InvalidRequest, Rejected
 from esnode.sdk.base.session import Session

@@ -17,8 +17,8 @@ from cluster.power.ledger.layout import Layout
 from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import BadValue, first_errors
 from esnode.base.inputs.placeholders import only_name
+from esnode.base.text import sentence_list, watts_text
 from esnode.power.budgets.errors import PowerCommandError, raise_if_any
-from esnode.power.budgets.quantities import watts_text
 from esnode.power.site.changes import (
     Action,
     Budget,
@@ -50,7 +50,6 @@ from esnode.power.wiring.wanted import Planned, PlannedSite
 from esnode.sdk.base.context import PowerContext
 from esnode.sdk.base.errors import EsnodeError, translated
 from esnode.sdk.base.session import Session
-from esnode.sdk.base.text import sentence_list
 from esnode.sdk.power.breakers import planned_wiring_conditions
 from esnode.sdk.power.circuits import (
     OwnerPlan,

@@ -8,6 +8,7 @@ import textwrap
 
 from rich.segment import Segment
 
+from esnode.base.text import duration
 from esnode.views.console import theme
 from esnode.views.console.navigation import MALFORMED, Navigation
 from esnode.views.console.screens import MENU, SCREENS
@@ -16,7 +17,6 @@ from esnode.views.console.store import CLUSTER, DISCONNECTED, MACHINE, POWER, ST
 from esnode.views.console.theme import Line, fit, span, spread
 from esnode.views.text.alerts import alert_place, alert_text
 from esnode.views.text.cluster_text import find, long_watts, quantity, short_duration
-from esnode.views.text.text import duration
 
 WIDE_CELLS = 110
 """From this terminal width on, the sidebar is always shown, and the header has more details."""

@@ -7,6 +7,7 @@ from itertools import groupby
 from rich.color import Color, blend_rgb
 from rich.style import Style
 
+from esnode.base.text import UNKNOWN
 from esnode.views.console.theme import (
     ACCENT,
     FAINT,
@@ -20,7 +21,6 @@ from esnode.views.console.theme import (
     marked,
     span,
 )
-from esnode.views.text.text import UNKNOWN
 
 Graphic = Callable[[int], Line]
 """Draws itself at a given width."""

@@ -9,9 +9,9 @@ from typing import Any
 from rich.segment import Segment
 from rich.style import Style
 
+from esnode.base.text import UNKNOWN
 from esnode.views.console.graphics import Graphic, limit_row, plot, resampled, time_axis
 from esnode.views.console.theme import ACCENT, LEVELS, MARKS, MUTED, STRONG, Line, span
-from esnode.views.text.text import UNKNOWN
 
 
 @dataclass

@@ -8,6 +8,7 @@ from typing import Generic, TypeVar
 
 from rich.segment import Segment
 
+from esnode.base.text import UNKNOWN
 from esnode.views.console import theme
 from esnode.views.console.graphics import Graphic
 from esnode.views.console.intents import RowKey
@@ -18,7 +19,7 @@ from esnode.views.text.columns import Column
 from esnode.views.text.filter import BadExpression, Condition, SortOrder, parse_filter, sort_rows
 from esnode.views.text.rows import RowT
 from esnode.views.text.table import fit_columns
-from esnode.views.text.text import COLUMN_GAP, UNKNOWN
+from esnode.views.text.text import COLUMN_GAP
 
 T = TypeVar("T")
 _GUTTER = 3

@@ -10,10 +10,10 @@ from esnode import __version__
 from esnode.base.clock import boottime_seconds, monotonic_seconds
 from esnode.base.socket_access import admits_this_user
 from esnode.base.state_dir import ADDRESS_NAME, announced_address, has_agent
+from esnode.base.text import duration, size
 from esnode.client import AgentRefused, AgentUnreachable, fetch, socket_endpoint, url_endpoint
 from esnode.views.overview.deadline import ProbeFailed, run_tool
 from esnode.views.overview.model import Check, Section, Target
-from esnode.views.text.text import duration, size
 
 _PROPERTIES = "LoadState,ActiveState,SubState,Result,NRestarts,StateChangeTimestampMonotonic"
 

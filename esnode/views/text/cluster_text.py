@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.views.text.text import UNKNOWN, one_line
+from esnode.base.text import UNKNOWN
+from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from esnode.model.documents.cluster import Quantity
@@ -132,11 +133,6 @@ def _three_figures(value: float) -> str:
     else:
         digits = 2
     return f"{scaled:.{digits}f}{letter}"
-
-
-def percent(ratio: float) -> str:
-    """Format a ratio as a whole percentage, without the % sign."""
-    return f"{100 * ratio:.0f}"
 
 
 def celsius(value: float) -> str:

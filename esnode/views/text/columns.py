@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeAlias
 
 from cluster.base.members import CURRENT_MEMBER_STATES, RESPONDING_STATES, UNREACHABLE_STATES
 from cluster.base.structs import dataclass, replace
+from esnode.base.text import UNKNOWN, percent
 from esnode.model.documents.cluster import MemberStatus, RackStatus
 from esnode.views.text.cluster_text import (
     Units,
@@ -21,7 +22,6 @@ from esnode.views.text.cluster_text import (
     figure,
     find,
     of_total,
-    percent,
     quantity,
     short_duration,
     watts,
@@ -31,7 +31,6 @@ from esnode.views.text.free_gpus import is_partial_sum
 from esnode.views.text.measures import CELSIUS, NUMBER, PART, PERCENT, SECONDS, WATTS, Measure
 from esnode.views.text.power import is_reserve_low
 from esnode.views.text.rows import RowT_contra
-from esnode.views.text.text import UNKNOWN
 from esnode.views.text.verdict import protection_text
 
 Row: TypeAlias = Mapping[str, Any]

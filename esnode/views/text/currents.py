@@ -1,7 +1,7 @@
 """Words for a rack's measured currents, shared by the CLI and the web view."""
 
+from esnode.base.text import UNKNOWN
 from esnode.model.documents.currents import CircuitCurrentStatus, MeterCurrentsStatus
-from esnode.views.text.text import UNKNOWN
 
 
 def amperes_text(amperes: float | None) -> str:

@@ -1,8 +1,8 @@
 """A draw and its headroom as text, with the same marks in every view."""
 
+from esnode.base.text import UNKNOWN
 from esnode.model.documents.draw import DomainDraw
 from esnode.views.text.cluster_text import Units, find, long_watts
-from esnode.views.text.text import UNKNOWN
 
 
 def marked_draw(watts: int | None, units: Units, *, is_complete: bool, is_estimated: bool) -> str:

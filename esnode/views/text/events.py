@@ -1,9 +1,9 @@
 """Describes cluster events."""
 
+from esnode.base.text import UNKNOWN
 from esnode.model.documents.events import ClusterEvent
 from esnode.model.uncoded_text import job_step
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.text import UNKNOWN
 
 _CAUSES = {
     "ThermalThrottling": "thermal throttling",

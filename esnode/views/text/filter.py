@@ -10,11 +10,11 @@ from operator import itemgetter
 from typing import Generic
 
 from cluster.base.structs import dataclass
+from esnode.base.text import UNKNOWN
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.columns import Column
 from esnode.views.text.measures import Measure
 from esnode.views.text.rows import RowT
-from esnode.views.text.text import UNKNOWN
 
 Condition = Callable[[RowT], bool]
 

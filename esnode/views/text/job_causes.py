@@ -1,8 +1,8 @@
 """Why a job is slow, and which of its GPUs are unused, as sentences."""
 
+from esnode.base.text import duration
 from esnode.model.documents.jobs import ListedJobRow
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.text import duration
 
 CLOCK_CAUSES = {
     "power": "throttled by its power limit",

@@ -9,13 +9,13 @@ backups.
 from collections.abc import Iterator, Sequence
 
 from cluster.base.structs import replace
+from esnode.base.text import duration
 from esnode.model.documents.jobs import AnyJob, JobListSource, JobSummary, ListedJobRow
 from esnode.model.job_states import LIVE_JOB_STATES, JobState
 from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.efficiency import joules_text
-from esnode.views.text.text import duration
 from esnode.views.text.training import is_stalled, overdue_text, rate_text, training_columns
 
 SHORT = 8

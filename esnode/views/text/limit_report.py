@@ -8,10 +8,11 @@ The report shows how each rack followed a temporary power limit. A rack's `recor
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from esnode.base.text import UNKNOWN, duration, number
 from esnode.base.times import utc_text
 from esnode.model.documents.limits import LimitRecord, LimitReport, RackLimitReport
 from esnode.views.text.cluster_text import cell_text, long_watts
-from esnode.views.text.text import UNKNOWN, duration, number, table
+from esnode.views.text.text import table
 
 if TYPE_CHECKING:
     from esnode.views.text.html_page import Page

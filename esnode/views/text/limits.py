@@ -8,11 +8,12 @@ status has its ID under the legacy key `currency`.
 from collections.abc import Sequence
 
 from cluster.power.domain_ids import domain_argument
+from esnode.base.text import duration
 from esnode.base.times import utc_text
 from esnode.model.documents.limits import LimitDocument
 from esnode.model.documents.power import DomainStatus
 from esnode.views.text.cluster_text import cell_text, long_watts
-from esnode.views.text.text import duration, table
+from esnode.views.text.text import table
 
 _VERDICTS = {True: "met", False: "NOT MET", None: "unconfirmed"}
 _RACKS_SHOWN_MAX = 3

@@ -8,11 +8,11 @@ from datetime import datetime
 from typing import TypeVar
 
 from esnode.base.clock import unix_seconds
+from esnode.base.text import duration
 from esnode.model.documents.jobs import AnyJob, JobDocument
 from esnode.model.job_states import JobState, Phase
 from esnode.views.text import fields
 from esnode.views.text.columns import ALWAYS, Column
-from esnode.views.text.text import duration
 
 _Job = TypeVar("_Job", bound=AnyJob)
 _FOLDED_JOBS_MIN = 4
@@ -20,13 +20,6 @@ _FOLDED_JOBS_MIN = 4
 TIME_LEFT_COLUMN: Column[AnyJob] = fields.seconds(
     "TIME_LEFT", "time_left_seconds", write=duration, keeps=9
 )
-
-
-def limit_text(seconds: float) -> str:
-    """Format a time limit exactly, without units that are zero."""
-    hours, rest = divmod(math.ceil(seconds), 3600)
-    parts = ((hours, "h"), (rest // 60, "min"), (rest % 60, "s"))
-    return " ".join(f"{count} {unit}" for count, unit in parts if count) or "0 s"
 
 
 def time_left_columns(jobs: Sequence[AnyJob]) -> list[Column[AnyJob]]:

@@ -13,6 +13,7 @@ from typing import Any
 from cluster.power.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from esnode.base.inputs.errors import BadValue, shortened
 from esnode.base.inputs.names import fold_name
+from esnode.base.text import UNKNOWN
 from esnode.model.documents.cluster import ClusterStatus, DomainSummary, RackStatus, SiteRow
 from esnode.power.site.names import domain_id_in_file, name_in_file
 from esnode.power.site.nesting import infer_parts
@@ -26,7 +27,7 @@ from esnode.power.wiring.ids import (
 from esnode.views.text.cluster_text import cell_text, long_watts, whole_figure
 from esnode.views.text.draw import draw_mark
 from esnode.views.text.folding import TROUBLED_MAX, names_line
-from esnode.views.text.text import UNKNOWN, table
+from esnode.views.text.text import table
 
 _DEPTH_MAX = 16
 

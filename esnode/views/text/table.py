@@ -7,10 +7,11 @@ the name is. Hidden columns are listed, so that they are not mistaken for missin
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
+from esnode.base.text import UNKNOWN
 from esnode.views.text.cluster_text import Painter, Units, cut, plain
 from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.rows import RowT
-from esnode.views.text.text import COLUMN_GAP, UNKNOWN, table
+from esnode.views.text.text import COLUMN_GAP, table
 
 _NAME_CHARACTERS_MIN = 8
 

@@ -1,4 +1,4 @@
-"""Terminal formatting. Unknown is ``-``, never 0.
+"""Tables, wrapping and escaping for a terminal.
 
 Text may come from other users or nodes, so control characters are replaced before printing.
 """
@@ -9,42 +9,7 @@ from typing import TypeVar, cast
 
 import click
 
-UNKNOWN = "-"
 COLUMN_GAP = 2
-
-
-def number(value: object, unit: str = "", digits: int = 0) -> str:
-    """Format a number with its unit."""
-    if not isinstance(value, int | float) or isinstance(value, bool):
-        return UNKNOWN
-    return f"{value:,.{digits}f}{unit}"
-
-
-def size(value: object) -> str:
-    """Format bytes with a binary prefix."""
-    if not isinstance(value, int | float) or isinstance(value, bool):
-        return UNKNOWN
-    amount = float(value)
-    for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
-        if abs(amount) < 1024 or unit == "TiB":
-            break
-        amount /= 1024
-    return f"{amount:.0f} {unit}" if unit == "B" or amount >= 100 else f"{amount:.1f} {unit}"
-
-
-def duration(value: object) -> str:
-    """Format seconds with the two largest units."""
-    if not isinstance(value, int | float) or isinstance(value, bool):
-        return UNKNOWN
-    seconds = int(value)
-    days, rest = divmod(seconds, 86400)
-    hours, rest = divmod(rest, 3600)
-    minutes, seconds = divmod(rest, 60)
-    if days:
-        return f"{days} d {hours} h"
-    if hours:
-        return f"{hours} h {minutes} min"
-    return f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
 
 
 def table(

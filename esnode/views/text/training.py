@@ -6,10 +6,10 @@ A job that reports its training steps has a `training` object in its row.
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
+from esnode.base.text import UNKNOWN, duration, number
 from esnode.model.documents.jobs import AnyJob, ClusterJob, TrainingProgress
 from esnode.views.text import fields
 from esnode.views.text.columns import Column
-from esnode.views.text.text import UNKNOWN, duration, number
 
 
 def figure(value: float | None) -> str:

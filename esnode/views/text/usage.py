@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import range_list
+from esnode.base.text import UNKNOWN, number
 from esnode.model.documents.report import ReportFigures, ReportRow, UsageReport
 from esnode.views.text.gain import points_text
-from esnode.views.text.text import UNKNOWN, number
 
 _WEAKER_BASELINE = (
     "Those caps are a weaker baseline than tuned caps. "

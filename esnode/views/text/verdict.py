@@ -3,13 +3,13 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
+from esnode.base.text import counted, duration, percent
 from esnode.model.documents.verdict import RackVerdict, VerdictCause, VerdictJob
-from esnode.views.text.cluster_text import Painter, Units, cell_text, long_watts, percent, plain
+from esnode.views.text.cluster_text import Painter, Units, cell_text, long_watts, plain
 from esnode.views.text.draw import marked_draw
 from esnode.views.text.job_causes import limit_source_text
 from esnode.views.text.power import usable_prefix
 from esnode.views.text.power_cause import cause_remedy, cause_text, down_text
-from esnode.views.text.text import duration
 
 LEVELS = ("critical", "warning", "ok", "info")
 """In the order in which views list racks."""
@@ -198,7 +198,7 @@ def worst_work(verdicts: Mapping[str, RackVerdict]) -> Iterator[tuple[str, str]]
 
 def _counted(verdict: RackVerdict, count: int, noun: str) -> str:
     partial = "" if verdict["is_work_complete"] else "at least "
-    return f"{partial}{count:,} {noun}{'' if count == 1 else 's'}"
+    return partial + counted(count, noun)
 
 
 def _job_text(job: VerdictJob) -> str:

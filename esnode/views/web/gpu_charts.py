@@ -4,12 +4,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Literal, NamedTuple
 
+from esnode.base.text import number, percent_text, size
 from esnode.insights.history.minutes import series
 from esnode.model.documents.gpus import GpuRow
 from esnode.model.documents.history import HistoryDocument
 from esnode.model.routes.node import DEMAND, HISTORY, MINUTE_HISTORY
 from esnode.views.text.cluster_text import long_watts
-from esnode.views.text.text import number, size
 from esnode.views.web.charts import Chart, Line, time_chart
 from esnode.views.web.scene import Scene, together
 from esnode.views.web.trends import Trends, source_note, stored_series
@@ -24,11 +24,6 @@ class _Measure(NamedTuple):
     write: Callable[[float | None], str]
     top: float = 0.0
     unit: int = 1
-
-
-def percent_text(ratio: float | None) -> str:
-    """Format a ratio for a chart."""
-    return number(None if ratio is None else 100 * ratio, "%")
 
 
 _MEASURES = (

@@ -9,14 +9,14 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from cluster.base.members import DEPARTED_STATES, RESPONDING_STATES, MemberState
+from esnode.base.text import UNKNOWN, duration, number, percent, size
 from esnode.model.documents.cluster import MemberStatus, RackStatus
 from esnode.model.documents.gpus import GpuRow
 from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, GpuUse
 from esnode.model.routes.jobs import CLUSTER_GPUS
-from esnode.views.text.cluster_text import find, long_watts, percent
+from esnode.views.text.cluster_text import find, long_watts
 from esnode.views.text.columns import Row
 from esnode.views.text.free_gpus import state_word
-from esnode.views.text.text import UNKNOWN, duration, number, size
 from esnode.views.web.address import link
 from esnode.views.web.scene import Scene
 

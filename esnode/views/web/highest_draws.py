@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
+from esnode.base.text import duration
 from esnode.model.documents.history import HighestDraw, RackHistory
-from esnode.views.text.text import duration
 
 
 class HighestRow(NamedTuple):

@@ -9,11 +9,12 @@ by them.
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from esnode.base.text import percent
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.documents.verdict import VerdictCause
 from esnode.model.job_states import LIVE_JOB_STATES, JobState
 from esnode.model.readings.clock_causes import HARDWARE_CAUSES
-from esnode.views.text.cluster_text import Units, percent
+from esnode.views.text.cluster_text import Units
 from esnode.views.text.job_causes import CLOCK_CAUSES, limit_source_text, unused_gpus_text
 from esnode.views.text.jobs import POWER
 from esnode.views.text.power_cause import cause_remedy, cause_text

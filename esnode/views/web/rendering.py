@@ -8,23 +8,18 @@ from functools import partial
 import jinja2
 from markupsafe import Markup, escape
 
+from esnode.base.text import UNKNOWN, duration, number, percent_text, size
 from esnode.model.documents.cluster import ClusterSummary
 from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text import fields
 from esnode.views.text import verdict as _verdict
-from esnode.views.text.cluster_text import (
-    long_watts,
-    partial_count,
-    percent,
-    quantity,
-    short_duration,
-)
+from esnode.views.text.cluster_text import long_watts, partial_count, quantity, short_duration
 from esnode.views.text.currents import amperes_text
 from esnode.views.text.free_gpus import counts_text, state_word
 from esnode.views.text.jobs import job_state
 from esnode.views.text.power import usable_prefix
 from esnode.views.text.queue import start_unix_seconds
-from esnode.views.text.text import UNKNOWN, duration, number, one_line, size
+from esnode.views.text.text import one_line
 from esnode.views.text.usage import amount_text, unused_hours_text
 from esnode.views.web import job_text
 from esnode.views.web.address import link
@@ -63,7 +58,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         level=lambda state: _STATE_LEVELS.get(state, "info"),
         watts=long_watts,
         amperes=amperes_text,
-        percent=_percent,
+        percent=percent_text,
         celsius=partial(number, unit="°C"),
         number=number,
         size=size,
@@ -72,7 +67,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         since=lambda moment: duration(fields.seconds_since(moment)),
         measured_watts=partial(_quantity, write=long_watts),
         total_draw=_total_draw,
-        measured_percent=partial(_quantity, write=_percent),
+        measured_percent=partial(_quantity, write=percent_text),
         measured_celsius=partial(_quantity, write=partial(number, unit="°C")),
         amount=amount_text,
         unused_hours=unused_hours_text,
@@ -113,10 +108,6 @@ def _of_bound(verdict: RackVerdict) -> str:
             f"of {long_watts(limit_watts)} {'fallback' if verdict.get('is_fallback') else 'limit'}"
         )
     return f"of {long_watts(verdict['budget_watts'])}" if verdict["budget_watts"] else ""
-
-
-def _percent(ratio: float | None) -> str:
-    return UNKNOWN if ratio is None else f"{percent(ratio)}%"
 
 
 def _displayable(value: object) -> object:

@@ -5,8 +5,8 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from esnode.base.clock import unix_seconds
+from esnode.base.text import duration
 from esnode.model.documents.history import HistoryDocument
-from esnode.views.text.text import duration
 from esnode.views.web.scene import Scene
 
 Point = tuple[float, float | None]

@@ -1,5 +1,6 @@
 """The Agent Status screen."""
 
+from esnode.base.text import duration
 from esnode.base.times import utc_text
 from esnode.model.documents.status_rows import CollectorErrorRow
 from esnode.views.console.panels import Fact, Facts, Page
@@ -11,7 +12,6 @@ from esnode.views.console.theme import level_of, marked
 from esnode.views.text import fields
 from esnode.views.text.cluster_text import short_duration
 from esnode.views.text.columns import ALWAYS, Column
-from esnode.views.text.text import duration
 
 _ERRORS: tuple[Column[CollectorErrorRow], ...] = (
     fields.age("AGE", lambda row: row["unix_ms"] and row["unix_ms"] / 1000),

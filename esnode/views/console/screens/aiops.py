@@ -1,6 +1,7 @@
 """The AIOps screen: root causes of slowdowns, and the failure risk of each GPU."""
 
 from cluster.base.structs import replace
+from esnode.base.text import UNKNOWN
 from esnode.model.codes import INTENDED_LIMITS
 from esnode.model.documents.aiops import IncidentRow, RiskRow
 from esnode.model.documents.status import NodeStatus
@@ -16,7 +17,6 @@ from esnode.views.text.cluster_text import cell_text
 from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.events import cause_text
 from esnode.views.text.no_gpus import no_gpus_text
-from esnode.views.text.text import UNKNOWN
 
 
 def _next_step(incident: IncidentRow) -> str:

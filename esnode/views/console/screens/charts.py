@@ -11,6 +11,7 @@ from itertools import dropwhile
 from statistics import fmean
 from typing import NamedTuple
 
+from esnode.base.text import UNKNOWN, number, size
 from esnode.model.documents.cluster import RackStatus
 from esnode.model.documents.status import NodeStatus
 from esnode.model.routes.node import HISTORY
@@ -21,7 +22,6 @@ from esnode.views.console.theme import GREEN, SERIES
 from esnode.views.text.cluster_text import STALE_AFTER_SECONDS, figure, find, long_watts
 from esnode.views.text.columns import Row
 from esnode.views.text.fields import byte_rate
-from esnode.views.text.text import UNKNOWN, number, size
 
 HOUR = 3600
 DAY = 86400

@@ -5,6 +5,7 @@ from typing import cast
 from rich.segment import Segment
 
 from cluster.status.conditions import KIND_TRAITS
+from esnode.base.text import UNKNOWN, number, size
 from esnode.model.documents.cluster import MemberStatus, Quantity, RackStatus
 from esnode.model.documents.status import NodeStatus
 from esnode.views.console.graphics import Graphic, gauge
@@ -13,7 +14,6 @@ from esnode.views.console.theme import MUTED, Line, level_of, marked, span
 from esnode.views.text.cluster_text import cell_text, figure, find
 from esnode.views.text.columns import Row
 from esnode.views.text.gpu_names import named_gpus
-from esnode.views.text.text import UNKNOWN, number, size
 
 Notes = list[tuple[str, str]]
 """The messages below a table, as (text, level) pairs."""

@@ -5,6 +5,7 @@ Terms:
 - A column's `keeps` is its priority. On a narrow screen, the lowest is hidden first.
 """
 
+from esnode.base.text import number
 from esnode.model.documents.policies import PolicyRuleState
 from esnode.views.console.graphics import gauge
 from esnode.views.console.panels import Fact, Facts, Page
@@ -17,7 +18,6 @@ from esnode.views.console.theme import level_of
 from esnode.views.text import fields
 from esnode.views.text.columns import ALWAYS
 from esnode.views.text.efficiency import WORKLOAD_COLUMNS, energy_text
-from esnode.views.text.text import number
 
 _WORKLOADS = (
     fields.text("WORKLOAD", "name", keeps=ALWAYS),

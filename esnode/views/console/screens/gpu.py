@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
+from esnode.base.text import UNKNOWN, number
 from esnode.model.documents.status import GpuStatus, NodeStatus
 from esnode.model.documents.status_rows import GpuProcessRow, ProcessOwnerRow
 from esnode.model.readings.gpu import ProcessOwner
@@ -20,7 +21,6 @@ from esnode.views.text.cluster_text import cell_text, count, find
 from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.no_gpus import no_gpus_text
 from esnode.views.text.node_power import node_power_label
-from esnode.views.text.text import UNKNOWN, number
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from itertools import groupby
 
+from esnode.base.text import UNKNOWN, duration, number, size
 from esnode.model.documents.status import NodeStatus
 from esnode.model.documents.status_rows import FilesystemRow, TemperatureRow
 from esnode.model.readings.host import ROOT_MOUNTPOINTS
@@ -16,7 +17,6 @@ from esnode.views.text import fields
 from esnode.views.text.cluster_text import cell_text
 from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.no_gpus import no_gpus_text
-from esnode.views.text.text import UNKNOWN, duration, number, size
 
 SPIKE_RATIO = 1.2
 """Without a power envelope, a spike exceeds the day's mean draw by this factor."""

@@ -1,5 +1,6 @@
 """The Orchestrator screen: automatic control, and who can reach the control API."""
 
+from esnode.base.text import UNKNOWN
 from esnode.model.documents.control import ControlDecision, ControlFeature, ControlStatus
 from esnode.model.documents.jobs import JobSummary
 from esnode.model.documents.status import GpuStatus
@@ -13,7 +14,6 @@ from esnode.views.console.theme import marked
 from esnode.views.text import fields
 from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.no_gpus import no_gpus_text, why_gpus_are_unknown
-from esnode.views.text.text import UNKNOWN
 
 _DEVICES: tuple[Column[GpuStatus], ...] = (
     gpu.INDEX,

@@ -16,6 +16,7 @@ from cluster.base.members import RESPONDING_STATES
 from cluster.base.structs import replace
 from cluster.power.domain_ids import rack_domain_id
 from cluster.power.feeds import FALLBACK_ID
+from esnode.base.text import number
 from esnode.model.documents.cluster import MemberStatus, Quantity, RackStatus
 from esnode.model.documents.power import DeviceStatus, DomainStatus, SlotStatus
 from esnode.model.documents.status import NodeStatus
@@ -44,7 +45,6 @@ from esnode.views.text.power import (
     state_of_slot,
     usable_prefix,
 )
-from esnode.views.text.text import number
 from esnode.views.text.verdict import power_text, protection_level, work_lines
 
 _ROW_LEVELS = STATE_WORDS | {"observing": "info"}

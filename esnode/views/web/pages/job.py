@@ -9,13 +9,14 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from esnode.base.text import percent_text
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.job_states import LIVE_JOB_STATES
 from esnode.model.routes.control import REPORT
 from esnode.views.text.training import progress_text, rate_text
 from esnode.views.text.usage import figure_cells
 from esnode.views.web.charts import Line, time_chart
-from esnode.views.web.gpu_charts import gpu_charts, percent_text, read_node_history
+from esnode.views.web.gpu_charts import gpu_charts, read_node_history
 from esnode.views.web.job_text import findings
 from esnode.views.web.notices import events_of
 from esnode.views.web.scene import NotFound, Scene, together

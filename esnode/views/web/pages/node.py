@@ -7,6 +7,7 @@ The web view first calls `read`, which fetches the page's JSON documents into a 
 from functools import partial
 from typing import Any
 
+from esnode.base.text import percent_text
 from esnode.insights.history.minutes import series
 from esnode.model.documents.cluster import MemberStatus
 from esnode.power.forecast import record
@@ -14,7 +15,7 @@ from esnode.views.text.cluster_text import find, long_watts
 from esnode.views.text.columns import is_silent_row
 from esnode.views.text.queue import fold_sweeps
 from esnode.views.web.charts import Chart, Line, time_chart
-from esnode.views.web.gpu_charts import gpu_charts, history_of, percent_text, read_node_history
+from esnode.views.web.gpu_charts import gpu_charts, history_of, read_node_history
 from esnode.views.web.job_text import by_attention
 from esnode.views.web.notices import alerts_of, events_of
 from esnode.views.web.scene import NotFound, Scene, together
