@@ -540,6 +540,11 @@ class Operator:
         return cast("JobStatus", next(unsuccessful, documents[-1]))
 
 
+def session_of(operator: Operator) -> Session:
+    """Return an operator's session, for a command that needs more than the public methods."""
+    return operator._session
+
+
 def _names(names: str | Sequence[str]) -> Sequence[str]:
     return [names] if isinstance(names, str) else names
 

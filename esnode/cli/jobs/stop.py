@@ -190,10 +190,11 @@ def resume(
 def _resumable_jobs(operator: "Operator", patterns: list[str]) -> tuple[list["LocatedJob"], int]:
     """Return the patterns' jobs, and the exit code that applies even if all of them resume."""
     from esnode.sdk.jobs.resume_selection import select_for_resume
+    from esnode.sdk.operator import session_of
 
     if not patterns:
         return [], 0
-    selection = select_for_resume(operator._session, patterns)
+    selection = select_for_resume(session_of(operator), patterns)
     for line in selection.notes:
         note(one_line(line))
     if selection.unreachable:

@@ -310,7 +310,7 @@ def submit(
 
         session = forwarding_session(ctx, operator.agent.endpoint)
         sys.exit(attach(session, job_id, whole_environment()))
-    if (unprotected := _why_unprotected(spec, document, plan._only_peer)) and not as_json:
+    if (unprotected := _why_unprotected(spec, document, plan.only_peer)) and not as_json:
         reason = one_line(unprotected)
         echo(f"note: the job is unprotected, and is lost if its node dies: {reason}", err=True)
     if is_waiting:

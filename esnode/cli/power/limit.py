@@ -113,6 +113,7 @@ def add(
     from esnode.cli.power.limit_preview import preview_limit
     from esnode.power.curtailment.periods import plan_periods
     from esnode.sdk.curtailment.rehearsal import plan_rehearsal
+    from esnode.sdk.operator import session_of
 
     if bool(racks) == is_all:
         fail("name the racks to limit, or pass --all, but not both", code=EXIT_USAGE)
@@ -127,7 +128,7 @@ def add(
     plan: LimitPlan
     if target is None:
         plan = plan_rehearsal(
-            operator._session,
+            session_of(operator),
             racks[0],
             until=until,
             duration_seconds=duration_seconds,
@@ -149,7 +150,7 @@ def add(
     predicts = dry_run or not is_sure
     preview = preview_limit(
         plan.session,
-        plan._context_with_nodes() if predicts else plan.context,
+        plan.context_with_nodes() if predicts else plan.context,
         plan.targets,
         plan.terms,
         predicts=predicts,

@@ -70,7 +70,7 @@ class LimitPlan(Plan):
     shortfalls: tuple[str, ...]
     """Why the limit cannot be met."""
 
-    def _context_with_nodes(self) -> PowerContext:
+    def context_with_nodes(self) -> PowerContext:
         """Return a snapshot that lists every limited node. This may read every rack."""
         is_partial = unread_slots(self.context, (target.config for target in self.targets))
         return fetch_context(self.session) if is_partial else self.context

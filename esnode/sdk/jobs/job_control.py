@@ -57,7 +57,7 @@ class JobPlan(Plan):
     spec: JobSpec
     notes: tuple[str, ...]
     """The warnings about the spec itself, which are the last of `warnings`."""
-    _only_peer: str = ""
+    only_peer: str = ""
     """The only node that is known to be able to run the job, unless that is the queried node."""
 
     @property
@@ -224,7 +224,7 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
         job_id=job_id,
         spec=job,
         notes=notes,
-        _only_peer=_only_peer(check) if check else "",
+        only_peer=_only_peer(check) if check else "",
     )
 
 
