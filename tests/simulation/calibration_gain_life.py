@@ -11,12 +11,8 @@ Run `python -m tests.simulation.calibration_gain_life MODEL LOAD` in its own pro
 permanently replaces the clock, threads and network. The last line is the result.
 """
 
-import json
-import os
 import re
 import sys
-import tempfile
-import traceback
 from itertools import cycle, islice
 from pathlib import Path
 
@@ -31,6 +27,7 @@ from esnode.power.forecast.calibration import MARGIN_RATIO
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 from simulations.life.cluster import Cluster
 from simulations.life.sandbox import patch
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.operator_life import BusySite
 from tests.simulation.row_life import SEED
 
@@ -176,18 +173,5 @@ def measure(model, load):
     return [gain | {"real_points": real_points[gain["peak_ratio"]]} for gain in printed]
 
 
-def main(*arguments):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            result = measure(*arguments)
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    print(json.dumps(result), file=sys.__stdout__, flush=True)
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(*sys.argv[1:]))
+    run_and_exit(lambda _folder, *arguments: measure(*arguments), prints_result=True)

@@ -5,11 +5,8 @@ because it permanently replaces the clock, threads and network. An independent A
 calculation gives the true currents.
 """
 
-import os
 import re
 import sys
-import tempfile
-import traceback
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -25,6 +22,7 @@ from simulations.life.draws import limit_watts, wall_watts
 from simulations.phasors.currents import breaker_amperes
 from simulations.phasors.peaks import BreakerPeaks
 from simulations.phasors.wiring import WYE, Bank, Busway, Cord, Feed, Load, Site, rotated
+from tests.simulation.entry_point import named, run_and_exit
 from tests.simulation.row_life import SEED
 from tests.simulation.wiring_life import WiredRack
 
@@ -443,17 +441,5 @@ SCENARIOS = (
 )
 
 
-def main(name):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(folder))

@@ -5,12 +5,8 @@ because it permanently replaces the clock, threads and network. An AC (phasor) c
 currents, which the agents read through late, noisy and coarse sensors.
 """
 
-import os
 import re
 import sys
-import tempfile
-import traceback
-from pathlib import Path
 
 import trio
 
@@ -21,6 +17,7 @@ from simulations.life.sandbox import patch
 from simulations.phasors.currents import breaker_amperes, feed_watts
 from simulations.phasors.wiring import DELTA, Bank, Busway, Cord, Feed, Load, Site
 from tests.simulation.cords_life import CordedRacks, server
+from tests.simulation.entry_point import named, run_and_exit
 from tests.support.fakes.banked_pdus import GAIN_ERROR_RATIO, SENSORS, BankedPdu
 
 GRID = Busway(name="grid", volts=208)
@@ -273,17 +270,5 @@ def smaller_pdu(folder):
 SCENARIOS = (wrong_bank, one_bank, delta_line, stuck_meter, smaller_pdu)
 
 
-def main(name):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(folder))

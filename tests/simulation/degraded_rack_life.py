@@ -4,11 +4,6 @@ They run the real agents and commands on a virtual clock. Run this module in its
 because it permanently replaces the clock, threads and network.
 """
 
-import os
-import sys
-import tempfile
-import traceback
-from pathlib import Path
 from statistics import fmean
 
 from esnode.drivers.simulated.machine import CLEAR, LimitSet
@@ -18,6 +13,7 @@ from simulations.life.hardware import Hardware
 from simulations.life.ignore_operations import reload_entries
 from simulations.life.sandbox import patch
 from tests.simulation.cords_life import CordedRacks
+from tests.simulation.entry_point import named, run_and_exit
 from tests.simulation.single_failure_life import BusyRack, site_lines
 
 
@@ -307,17 +303,5 @@ SCENARIOS = (
 )
 
 
-def main(name):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(folder))

@@ -4,15 +4,12 @@ They run the real agents and commands on a virtual clock. Run this module in its
 because it permanently replaces the clock, threads and network.
 """
 
-import os
 import re
-import sys
-import tempfile
-import traceback
 from pathlib import Path
 
 from esnode.power.node.departure import Stop
 from simulations.life.feeds import wire
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.feed_life import Rack
 
 FEEDS = "--feeds pdu-a,pdu-b"
@@ -346,17 +343,5 @@ def raised_reserve(count, raised, domain="r01", rebooted=""):
     assert all("jobs may start" in rack.text("power status", name) for name in rack.servers)
 
 
-def main(scenario, *arguments):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            globals()[scenario](*arguments)
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(*sys.argv[1:]))
+    run_and_exit(lambda _folder, name, *arguments: globals()[name](*arguments))

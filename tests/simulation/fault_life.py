@@ -5,16 +5,13 @@ because it permanently replaces the clock, threads and network.
 """
 
 import json
-import os
 import re
 import shutil
-import sys
-import tempfile
-import traceback
 from pathlib import Path
 
 from cluster.base.ids import NodeId
 from simulations.life.draws import wall_watts
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import Row
 
 
@@ -642,17 +639,5 @@ def recovery_seen_from_another_rack(row):
         row.wait(1)
 
 
-def main(scenario):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            globals()[scenario](Row(Path(folder)))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: globals()[name](Row(folder)))

@@ -5,10 +5,7 @@ because it permanently replaces the clock, threads and network. Output lines tha
 `measured` give the reaction times. A second argument is the seed.
 """
 
-import os
 import sys
-import tempfile
-import traceback
 from pathlib import Path
 
 from esnode.power.budgets.declared import read_declared_racks
@@ -17,6 +14,7 @@ from esnode.sdk import Agent, Operator
 from esnode.sdk.power.reconciler import Reconciler
 from simulations.life.cluster import Cluster
 from simulations.life.feeds import wire
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import Row
 
 FALLBACK_WATTS = 2300
@@ -219,18 +217,10 @@ def quiet(rack, seconds=3600):
     print(f"measured false fallbacks in {seconds} s: 0", flush=True)
 
 
-def main(scenario, seed="24", *arguments):
+def play(folder, scenario, seed="24", *arguments):
     racks = ("r01", "r01", "r02" if scenario == "row" else "r01")
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            globals()[scenario](Rack(Path(folder), int(seed), racks), *map(int, arguments))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
+    globals()[scenario](Rack(folder, int(seed), racks), *map(int, arguments))
 
 
 if __name__ == "__main__":
-    os._exit(main(*sys.argv[1:]))
+    run_and_exit(play)

@@ -3,12 +3,9 @@
 Pass the scenarios' names as arguments.
 """
 
-import os
-import sys
-import tempfile
-import traceback
 from pathlib import Path
 
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import Row
 
 SITE_WATTS = 400
@@ -131,19 +128,11 @@ def way_back(row):
     row.until(lambda: row.limit("n1") == row.limit("n2") == SITE_WATTS)
 
 
-def main(parts):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            row = CappedRow(Path(folder))
-            for part in parts:
-                globals()[part](row)
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
+def play(folder, *parts):
+    row = CappedRow(folder)
+    for part in parts:
+        globals()[part](row)
 
 
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1:]))
+    run_and_exit(play)

@@ -5,12 +5,9 @@ because it permanently replaces the clock, threads and network. It prints each c
 output.
 """
 
-import os
 import re
 import sys
-import tempfile
 import textwrap
-import traceback
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -25,6 +22,7 @@ from simulations.life import operations
 from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.operator_operations import forked, second_operator
 from simulations.life.sandbox import patch
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import SEED
 from tests.simulation.site_life import Site
 
@@ -781,17 +779,5 @@ def hand_over(peak):
         assert "Only if a node is powered off, run" in words(site.run("n1", command))
 
 
-def main(scenario, *arguments):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            globals()[scenario](*arguments)
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(*sys.argv[1:]))
+    run_and_exit(lambda _folder, name, *arguments: globals()[name](*arguments))

@@ -17,14 +17,10 @@ network.
 
 import argparse
 import gc
-import json
 import os
 import re
 import sys
-import tempfile
-import traceback
 from collections import Counter
-from pathlib import Path
 from statistics import fmean
 from typing import NamedTuple
 
@@ -38,6 +34,7 @@ from simulations.life.server import REST_WATTS_PER_GPU
 from simulations.life.slow_faults import install_meters, set_uncapped_load
 from simulations.phasors.currents import breaker_amperes
 from tests.simulation.cords_life import CONTINUOUS_RATIO, CordedRacks
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.pair_disturbances import (
     COOL_WATTS,
     DISTURBANCES,
@@ -338,17 +335,12 @@ def main():
     options = parser.parse_args()
     gc.disable()  # finalizers would run at times that depend on the parent process
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
-    with tempfile.TemporaryDirectory(dir=memory) as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            result = play(Path(folder), options.case, options.heal, options.trace)
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-        print(json.dumps(result), file=sys.__stdout__, flush=True)
-    return 0
+    run_and_exit(
+        lambda folder, *_: play(folder, options.case, options.heal, options.trace),
+        prints_result=True,
+        parent=memory,
+    )
 
 
 if __name__ == "__main__":
-    os._exit(main())
+    main()

@@ -7,11 +7,7 @@ that it tests.
 
 import base64
 import json
-import os
 import re
-import sys
-import tempfile
-import traceback
 from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,6 +19,7 @@ from esnode.control.schedulers.kubernetes.invites import expiring_invite
 from esnode.sdk.alerts import standalone_alerts
 from simulations.life import operations, sandbox
 from simulations.life.cluster import ADMIN
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.operator_life import BusySite
 from tests.simulation.wiring_life import WiredRack
 from tests.support.harness.views.suggested_commands import printed_command
@@ -486,17 +483,5 @@ def power_slot_set():
     follow(site, "power status", "power slot set", "floor is below")
 
 
-def main(scenario):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            globals()[scenario]()
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(*sys.argv[1:]))
+    run_and_exit(lambda _folder, name, *arguments: globals()[name](*arguments))

@@ -4,12 +4,6 @@ They run the real agents and commands on a virtual clock. Run this module in its
 because it permanently replaces the clock, threads and network.
 """
 
-import os
-import sys
-import tempfile
-import traceback
-from pathlib import Path
-
 from tests.simulation.currents_life import (
     CONTINUOUS_AMPERES,
     RACK,
@@ -17,6 +11,7 @@ from tests.simulation.currents_life import (
     MeteredRacks,
     one_node_per_bank,
 )
+from tests.simulation.entry_point import named, run_and_exit
 from tests.simulation.wiring_life import WiredRack
 
 BUDGET_WATTS = 3000
@@ -218,17 +213,5 @@ SCENARIOS = (
 )
 
 
-def main(name):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(folder))

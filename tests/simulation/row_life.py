@@ -5,11 +5,8 @@ because it permanently replaces the clock, threads and network. It prints each c
 output.
 """
 
-import os
 import random
 import sys
-import tempfile
-import traceback
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -22,6 +19,7 @@ from simulations.life.cluster import Cluster, Outcome
 from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.server import Server
+from tests.simulation.entry_point import run_and_exit
 
 SEED = 24
 RACKS = {"n1": "r01", "n2": "r01", "n3": "r02", "n4": "r02"}
@@ -361,17 +359,5 @@ def pool_across_racks(row: Row) -> None:
     assert borrowed_watts() == 0
 
 
-def main(scenario: str) -> int:
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            globals()[scenario](Row(Path(folder)))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: globals()[name](Row(folder)))

@@ -5,11 +5,7 @@ because it permanently replaces the clock, threads and network. An AC (phasor) c
 true currents. Output lines that begin with `measured` give the reaction times.
 """
 
-import os
 import re
-import sys
-import tempfile
-import traceback
 from pathlib import Path
 from statistics import fmean
 
@@ -25,6 +21,7 @@ from simulations.life.feeds import wire
 from simulations.phasors.currents import breaker_amperes
 from simulations.phasors.wiring import WYE, Busway, Site
 from tests.simulation.cords_life import CordedRacks, feed, server
+from tests.simulation.entry_point import named, run_and_exit
 from tests.simulation.wired_feed_life import mean_speed
 
 NODES = ("n1", "n2", "n3")
@@ -605,17 +602,5 @@ SCENARIOS = (
 )
 
 
-def main(name):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(folder))

@@ -4,11 +4,8 @@ There are two racks, each with one node of four simulated GPUs, which give the s
 module in its own process, because it permanently replaces the clock, threads and network.
 """
 
-import os
 import re
 import sys
-import tempfile
-import traceback
 from pathlib import Path
 from statistics import fmean
 
@@ -18,6 +15,7 @@ from esnode.jobs.cluster.evacuation import power_gain
 from simulations.life.cluster import Cluster
 from simulations.life.defect_operations import stall_driver
 from simulations.life.server import Server
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import SEED, Row
 
 
@@ -151,17 +149,5 @@ def stalling_driver(racks):
     assert racks.starts_count >= 1
 
 
-def main(scenario):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            globals()[scenario](Racks(Path(folder)))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: globals()[name](Racks(folder)))

@@ -7,14 +7,9 @@ calculation and the simulated hardware alone. Run this module in its own process
 permanently replaces the clock, threads and network.
 """
 
-import json
-import os
 import sys
-import tempfile
-import traceback
 from bisect import bisect_left
 from math import sqrt
-from pathlib import Path
 from statistics import fmean
 
 from cluster.base.structs import replace
@@ -32,6 +27,7 @@ from simulations.phasors.currents import breaker_amperes
 from simulations.phasors.peaks import BreakerPeaks
 from simulations.phasors.wiring import DELTA, Bank, Busway, Feed, Site
 from tests.simulation.cords_life import CONTINUOUS_RATIO, CordedRacks, server
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import SEED
 
 WIRINGS = ("one-pdu", "a-and-b", "two-feeds")
@@ -279,17 +275,5 @@ def measure(folder, wiring, count, failure, amperes_per_node=AMPERES_PER_NODE):
     }
 
 
-def main(*arguments):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            print(json.dumps(measure(Path(folder), *arguments)), flush=True)
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(*sys.argv[1:]))
+    run_and_exit(measure, prints_result=True)

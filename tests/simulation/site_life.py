@@ -5,11 +5,8 @@ because it permanently replaces the clock, threads and network. It prints each c
 output.
 """
 
-import os
 import re
 import sys
-import tempfile
-import traceback
 from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
@@ -30,6 +27,7 @@ from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.draws import limit_watts, wall_watts
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.sandbox import patch
+from tests.simulation.entry_point import named, run_and_exit
 from tests.simulation.row_life import SEED, Row
 
 RACKS = {"n1": "r01", "n2": "r01", "n3": "r02", "n4": "r02", "n5": "r03", "n6": "r03"}
@@ -498,18 +496,8 @@ def replace_row(site):
     assert "CAPACITY of row:b" in site.run("n7", "power capacity row-b").output
 
 
-def main(scenario):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            scenarios = (operate, divide, reconcile, move, upgrade, meter, reset, replace_row)
-            {one.__name__: one for one in scenarios}[scenario](Site(Path(folder)))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
+SCENARIOS = (operate, divide, reconcile, move, upgrade, meter, reset, replace_row)
 
 
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(Site(folder)))

@@ -4,12 +4,7 @@ The scenario runs the real agents and commands on a virtual clock. Run this modu
 process, because it permanently replaces the clock, threads and network.
 """
 
-import os
-import sys
-import tempfile
-import traceback
-from pathlib import Path
-
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.wait_life import Lab
 
 REASON = "is older than 0.11.0"
@@ -46,19 +41,5 @@ def jobs_wait_for_the_upgrade(lab):
     assert states(lab)["placed"] == ("n2", "running")
 
 
-def main():
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            jobs_wait_for_the_upgrade(Lab(Path(folder)))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-        finally:
-            sys.__stdout__.flush()
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main())
+    run_and_exit(lambda folder: jobs_wait_for_the_upgrade(Lab(folder)))

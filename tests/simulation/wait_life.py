@@ -7,9 +7,6 @@ because it permanently replaces the clock, threads and network.
 import json
 import os
 import sys
-import tempfile
-import traceback
-from pathlib import Path
 
 import pytest
 import trio
@@ -22,6 +19,7 @@ from esnode.sdk.jobs.wait_selection import select_for_wait
 from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
 from simulations.life import operations
 from simulations.life.cluster import Cluster
+from tests.simulation.entry_point import named, run_and_exit
 
 THREE_NODES = 1013
 
@@ -369,19 +367,5 @@ SCENARIOS = (
 )
 
 
-def main(name):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            next(one for one in SCENARIOS if one.__name__ == name)(Lab(Path(folder)))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-        finally:
-            sys.__stdout__.flush()
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(Lab(folder)))

@@ -7,12 +7,6 @@ It runs the real agents and commands on a virtual clock. Run this module in its 
 it permanently replaces the clock, threads and network.
 """
 
-import json
-import os
-import sys
-import tempfile
-import traceback
-from pathlib import Path
 from statistics import fmean
 
 from cluster.base.structs import replace
@@ -20,6 +14,7 @@ from esnode.drivers.simulated.physics import operate
 from esnode.model.interpolation import interpolate
 from esnode.model.speed_curves import DEFAULT
 from simulations.life.hardware import MODEL
+from tests.simulation.entry_point import run_and_exit
 from tests.simulation.single_failure_life import BusyRack, site_lines
 
 _SETTLE_SECONDS = 45
@@ -69,18 +64,5 @@ def measure(folder, count, gpus, amperes):
     }
 
 
-def main(*arguments):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            result = measure(Path(folder), *map(int, arguments))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    print(json.dumps(result), file=sys.__stdout__, flush=True)
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(*sys.argv[1:]))
+    run_and_exit(lambda folder, *counts: measure(folder, *map(int, counts)), prints_result=True)

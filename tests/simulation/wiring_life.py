@@ -5,12 +5,9 @@ because it permanently replaces the clock, threads and network. It prints each c
 output.
 """
 
-import os
 import re
 import shutil
 import sys
-import tempfile
-import traceback
 from pathlib import Path
 
 from esnode.agent.api.control_socket import NAME as SOCKET_NAME
@@ -23,6 +20,7 @@ from esnode.sdk.base.session import Session
 from esnode.sdk.power.reconciler import Reconciler
 from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.draws import limit_watts, wall_watts
+from tests.simulation.entry_point import named, run_and_exit
 from tests.simulation.row_life import SEED
 from tests.simulation.site_life import Site
 
@@ -442,17 +440,5 @@ def reconcile(folder):
 SCENARIOS = (unstated, operate, membership, feeds_and_banks, shadow_mode, reconcile)
 
 
-def main(name):
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        Path("esnode.toml").touch()
-        try:
-            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
-        except Exception:
-            traceback.print_exc(file=sys.__stderr__)
-            return 1
-    return 0
-
-
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1]))
+    run_and_exit(lambda folder, name: named(SCENARIOS, name)(folder))
