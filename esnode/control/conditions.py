@@ -31,12 +31,11 @@ from esnode.model.power_states import SlotState
 from esnode.model.readings.clock_causes import is_brake_only
 from esnode.model.readings.ignoring.entries import IgnoredConditions
 from esnode.power.node.controller import PowerController
+from esnode.power.node.held_back import unmet_demand
 from esnode.power.node.view import power_status_of
 from esnode.power.report.status_rack import describe_domain
 from esnode.telemetry.gpu_problems import GpuProblem, gpu_problems
 
-SHORTFALL_RATIO = 0.03
-"""Smaller shortfalls are ignored because demand is an estimate."""
 _GAP_SECONDS_MAX = 60.0
 """A shortage outlasts a gap in the readings of up to this long."""
 GATE_SECONDS = 10.0
@@ -316,28 +315,13 @@ class ConditionMonitor:
     def _shortfall_through_gaps(self, now: float) -> tuple[int, int] | None:
         """Return the present shortfall or, while the readings cannot tell, the last one."""
         governor = self.power.governor
-        if shortfall := self.power_shortfall():
+        if shortfall := unmet_demand(self.power):
             self._last_shortfall = now, shortfall
         elif self._last_shortfall:
             seen_at, _ = self._last_shortfall
             if governor is None or not governor.has_reading_gap or now - seen_at > _GAP_SECONDS_MAX:
                 self._last_shortfall = None
         return self._last_shortfall[1] if self._last_shortfall else None
-
-    def power_shortfall(self) -> tuple[int, int] | None:
-        """Return the node's demand and cap in watts, if a cap well below that throttles it."""
-        governor = self.power.governor
-        writer = self.power.limits.writer if governor else None
-        if governor is None or writer is None or not writer.devices.draws.is_throttled:
-            return None
-        view = governor.power.view(self.power.now())
-        if view.actuator.in_force_watts is None:
-            return None
-        demand = governor.floor_watts + view.demand.demand_watts
-        cap = governor.floor_watts + view.actuator.in_force_watts
-        if demand > 0 and demand - cap > SHORTFALL_RATIO * demand:
-            return demand, cap
-        return None
 
 
 def _importance(condition: Condition) -> tuple[int, int]:

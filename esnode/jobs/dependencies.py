@@ -20,6 +20,7 @@ from esnode.jobs.placement.cluster_hooks import ClusterHooks
 from esnode.jobs.placement.decisions import JobScheduler, PreemptionGuardrails, QueueStanding
 from esnode.jobs.placement.rules.queue_report import Group
 from esnode.jobs.process.adapters import Adapter
+from esnode.model.power_shortfall import PowerShortfall
 from esnode.power.gate import WorkloadGate
 
 
@@ -86,20 +87,10 @@ class WorkloadDependencies:
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
     notify: Callable[[str, Job, str], None] = lambda kind, job, line: None
     """Called for every job event with its kind, the job and a message."""
-    power_shortfall: Callable[[], tuple[int, int] | None] = lambda: None
-    """The node's demand and its cap in watts, while the rack budget keeps the cap below demand."""
+    power_shortfall: Callable[[], PowerShortfall | None] = lambda: None
+    """The power that the node lacks, while a budget keeps its cap below its demand."""
     wait_for_backup: Callable[[Job], Awaitable[None]] = _skip_backup
     """Returns once a peer holds the job's spec, or the first attempt to find a peer has failed."""
-    binding_domain: Callable[[], str] = lambda: ""
-    """The row or power feed whose budget limits the node more than its rack's; otherwise empty."""
-    is_peak_binding: Callable[[], bool] = lambda: False
-    """Whether the node is limited by a rating for peak draw, rather than by a budget."""
-    temporary_limit: Callable[[], str] = lambda: ""
-    """Describes the temporary limit that sets the node's cap; otherwise empty."""
-    is_fallback_binding: Callable[[], bool] = lambda: False
-    """Whether that limit is the fallback for a lost feed."""
-    throttle_watts: Callable[[], int] = lambda: 0
-    """What the rack's emergency throttle withholds from the node's cap."""
     describe_own_limit: Callable[[Job], str] = lambda job: ""
     """Describes the power limit that a job asked for; empty if it asked for none."""
     is_own_limit_binding: Callable[[str], bool] = lambda gpu: False
@@ -130,7 +121,6 @@ class WorkloadDependencies:
 
     def attach(self, hooks: ClusterHooks) -> None:
         """Replace the defaults of a node without cluster services."""
-        self.power_shortfall = hooks.power_shortfall
         self.cluster_wait_reason = hooks.wait_reason
         self.wait_for_backup = hooks.wait_for_backup
         self.confirm_stop = hooks.confirm_stop

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import structlog
 import trio
@@ -64,6 +64,7 @@ from esnode.jobs.process.terminal import DISCONNECTED, TerminalContacts
 from esnode.jobs.stopping import StopRequest, resume_record, stop_record
 from esnode.model.documents.jobs import JobExplanation
 from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.power_shortfall import PowerShortfall
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.gate import PowerGate, WorkloadGate
 
@@ -86,18 +87,6 @@ _SHUTDOWN_POLL_SECONDS = 0.1
 _FILES_SECONDS = 5.0
 
 T = TypeVar("T")
-
-
-class _PowerShortfall(NamedTuple):
-    """The node's demand exceeds its cap. The other fields are empty unless they are a cause."""
-
-    demand_watts: int
-    cap_watts: int
-    binding_domain: str
-    is_peak_binding: bool
-    temporary_limit: str
-    is_fallback: bool
-    throttle_watts: int
 
 
 class WorkloadManager:
@@ -186,24 +175,12 @@ class WorkloadManager:
         """Whether the limit in force on each of the job's GPUs is one that the job asked for."""
         return bool(job.gpus) and all(map(self.deps.is_own_limit_binding, job.gpus))
 
-    def power_shortfall_of(self, job: Job) -> _PowerShortfall | None:
+    def power_shortfall_of(self, job: Job) -> PowerShortfall | None:
         """Return the node's power shortfall, if it slows this job."""
         uses_gpus = job.is_live and job.spec is not None and job.spec.gpu_count
-        if not uses_gpus:
+        if not uses_gpus or self.is_capped_by_own_limits(job):
             return None
-        shortfall = self.deps.power_shortfall()
-        if shortfall is None or self.is_capped_by_own_limits(job):
-            return None
-        demand_watts, cap_watts = shortfall
-        return _PowerShortfall(
-            demand_watts=demand_watts,
-            cap_watts=cap_watts,
-            binding_domain=self.deps.binding_domain(),
-            is_peak_binding=self.deps.is_peak_binding(),
-            temporary_limit=self.deps.temporary_limit(),
-            is_fallback=self.deps.is_fallback_binding(),
-            throttle_watts=self.deps.throttle_watts(),
-        )
+        return self.deps.power_shortfall()
 
     def explain(self, job: Job) -> JobExplanation:
         """Return a document that explains the job's placement, or why it is pending."""

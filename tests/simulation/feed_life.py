@@ -79,7 +79,9 @@ def lost_feed(rack):
     assert rack.text("cluster alerts").count("feed pdu-a carries almost no load") == 1
     assert "ACTIVE, met" in rack.text("power status")
     assert "under the fallback" in rack.text("power status")
-    assert temporary_limit_of(rack.life.servers["n1"].agent.power).startswith("the fallback of")
+    limit, is_fallback = temporary_limit_of(rack.life.servers["n1"].agent.power)
+    assert limit.startswith("the fallback of")
+    assert is_fallback
     print(f"measured use: {rack.caps_watts() / FALLBACK_WATTS:.1%}", flush=True)
     assert rack.caps_watts() >= 0.9 * FALLBACK_WATTS
     assert "after the last good readings" in rack.text("cluster events")

@@ -227,7 +227,6 @@ def make_migration_service(
         excluded_gpus=partial(excluded_gpus, monitor),
         why_held_back=migration.why_held_back,
         speed_elsewhere=scheduler.pace_elsewhere,
-        power_shortfall=monitor.power_shortfall,
         wait_reason=scheduler.wait_reason,
         restore_checkpoint=checkpoint_receiver.lay_out,
         wait_for_backup=backups.wait,

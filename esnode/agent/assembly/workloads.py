@@ -33,12 +33,9 @@ from esnode.jobs.process.simulated import OnSimulatedGpus
 from esnode.jobs.process.weights import why_no_weights
 from esnode.power.node.controller import PowerController
 from esnode.power.node.dependencies import NoPowerHardware
-from esnode.power.node.held_back import is_fallback_binding, temporary_limit_of
+from esnode.power.node.held_back import power_shortfall
 from esnode.power.node.view import (
-    binding_domain_of,
-    is_peak_binding,
     observable_configs,
-    throttle_watts_of,
 )
 from esnode.power.report.headroom import Accounts, spare_watts
 from esnode.telemetry.registry import Hardware
@@ -100,11 +97,7 @@ def make_workloads(
         queue_standing=lambda job: local_scheduler.standing_of(
             job, workloads.job_table, workloads.snapshot, workloads.unix_now()
         ),
-        binding_domain=partial(binding_domain_of, power),
-        is_peak_binding=partial(is_peak_binding, power),
-        temporary_limit=partial(temporary_limit_of, power),
-        is_fallback_binding=partial(is_fallback_binding, power),
-        throttle_watts=partial(throttle_watts_of, power),
+        power_shortfall=partial(power_shortfall, power),
         describe_own_limit=describe_own_limit,
         is_own_limit_binding=is_own_limit_binding,
     )

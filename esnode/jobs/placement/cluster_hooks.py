@@ -18,7 +18,6 @@ class ClusterHooks:
     excluded_gpus: Callable[[], Mapping[str, str]]
     why_held_back: Callable[[], Mapping[JobId, str]]
     speed_elsewhere: Callable[[JobId], NodeSpeed]
-    power_shortfall: Callable[[], tuple[int, int] | None]
     wait_reason: Callable[[Job, str], str]
     restore_checkpoint: Callable[[Job], Awaitable[None]]
     wait_for_backup: Callable[[Job], Awaitable[None]]

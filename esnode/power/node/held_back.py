@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from math import inf
 
 from cluster.base.structs import replace
+from cluster.power.domain_ids import is_rack_domain
 from cluster.power.feeds import FALLBACK_ID
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.limit_schedule import levels
@@ -20,14 +21,17 @@ from cluster.status.conditions import Condition, ConditionKind, Severity
 from cluster.status.unmet import UnmetKind
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.times import utc_text
+from esnode.model.power_shortfall import PowerShortfall
 from esnode.model.readings.clock_causes import is_power_throttled
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.mode import Mode
 from esnode.power.node.controller import PowerController
-from esnode.power.node.view import power_status_of
+from esnode.power.node.view import is_peak_binding, power_status_of, throttle_watts_of
 from esnode.power.report.status_rack import describe_domain
 
 CHECK_SECONDS = 5.0
+SHORTFALL_RATIO = 0.03
+"""Smaller shortfalls are ignored because demand is an estimate."""
 SPARE_RATIO = 0.03
 """Less unclaimed power than this part of a budget is not worth lifting a limit for."""
 _RECOVERY_SECONDS = 15.0
@@ -41,17 +45,55 @@ def _capping_domain(power: PowerController) -> DomainConfig | None:
     return rack_state.domain_configs.get(domain_id) if domain_id else rack_state.rack_config
 
 
-def temporary_limit_of(power: PowerController) -> str:
-    """Describe the limit on the domain that sets the node's cap; empty without one."""
+def unmet_demand(power: PowerController) -> tuple[int, int] | None:
+    """Return the node's demand and cap in watts, if a cap well below that demand throttles it."""
+    governor = power.governor
+    writer = power.limits.writer if governor else None
+    if governor is None or writer is None or not writer.devices.draws.is_throttled:
+        return None
+    view = governor.power.view(power.now())
+    if view.actuator.in_force_watts is None:
+        return None
+    demand = governor.floor_watts + view.demand.demand_watts
+    cap = governor.floor_watts + view.actuator.in_force_watts
+    if demand > 0 and demand - cap > SHORTFALL_RATIO * demand:
+        return demand, cap
+    return None
+
+
+def power_shortfall(power: PowerController) -> PowerShortfall | None:
+    """Return `unmet_demand` with its causes. This builds the power status, so it costs more."""
+    if power.governor is None or (unmet := unmet_demand(power)) is None:
+        return None
+    demand_watts, cap_watts = unmet
+    domain_id = power.governor.power.binding_domain(power.now())
+    limit, is_fallback = temporary_limit_of(power)
+    return PowerShortfall(
+        demand_watts=demand_watts,
+        cap_watts=cap_watts,
+        binding_domain="" if not domain_id or is_rack_domain(domain_id) else domain_id,
+        is_peak_binding=is_peak_binding(power),
+        temporary_limit=limit,
+        is_fallback=is_fallback,
+        throttle_watts=throttle_watts_of(power),
+    )
+
+
+def temporary_limit_of(power: PowerController) -> tuple[str, bool]:
+    """Describe the limit on the domain that sets the node's cap, and say if it is a fallback.
+
+    The description is empty if no limit is in force.
+    """
     config = _capping_domain(power)
     status = power_status_of(power)
     if config is None or (domain_id := config.domain_id) not in status.domain_configs:
-        return ""
+        return "", False
     domain = describe_domain(status, domain_id)
     if not (in_force := domain.get("limit")):
-        return ""
-    if in_force["id"] == FALLBACK_ID and (fallback := domain.get("fallback")):
-        return f"the {FALLBACK_ID} of {domain_id} ({fallback['reason']})"
+        return "", False
+    is_fallback = in_force["id"] == FALLBACK_ID
+    if is_fallback and (fallback := domain.get("fallback")):
+        return f"the {FALLBACK_ID} of {domain_id} ({fallback['reason']})", True
     text = f"temporary limit {in_force['id']}"
     for limit in domain["limits"]:
         if limit["id"] != in_force["id"]:
@@ -60,17 +102,7 @@ def temporary_limit_of(power: PowerController) -> str:
             text += f" ({limit['reason']})"
         if end := limit["end_unix_seconds"]:
             text += f" until {utc_text(end)}"
-    return text
-
-
-def is_fallback_binding(power: PowerController) -> bool:
-    """Whether the limit that `temporary_limit_of` describes is a fallback."""
-    config = _capping_domain(power)
-    status = power_status_of(power)
-    if config is None or config.domain_id not in status.domain_configs:
-        return False
-    in_force = describe_domain(status, config.domain_id).get("limit")
-    return in_force is not None and in_force["id"] == FALLBACK_ID
+    return text, is_fallback
 
 
 def is_failing_closed(power: PowerController) -> bool:

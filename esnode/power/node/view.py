@@ -56,13 +56,6 @@ def throttle_watts_of(controller: PowerController) -> int:
     return 0 if governor is None else governor.power.view(controller.deps.clock()).throttle_watts
 
 
-def binding_domain_of(controller: PowerController) -> str:
-    """Return the domain that sets this node's cap, unless that is its rack."""
-    governor = controller.governor
-    domain_id = governor and governor.power.binding_domain(controller.deps.clock())
-    return "" if not domain_id or is_rack_domain(domain_id) else domain_id
-
-
 def is_peak_binding(controller: PowerController) -> bool:
     """Whether a peak holds this node back, rather than a budget."""
     governor = controller.governor

@@ -109,10 +109,10 @@ def test_only_a_short_gap_in_the_readings_keeps_a_shortage(
 ):
     monitor.power.governor = SimpleNamespace(has_reading_gap=has_gap)
     monkeypatch.setattr(ConditionMonitor, "_budget_conditions", lambda _: ())
-    monkeypatch.setattr(ConditionMonitor, "power_shortfall", lambda _: (2000, 1500))
+    monkeypatch.setattr("esnode.control.conditions.unmet_demand", lambda _: (2000, 1500))
     monitor.poll()
     clock.now += seconds
-    monkeypatch.setattr(ConditionMonitor, "power_shortfall", lambda _: None)
+    monkeypatch.setattr("esnode.control.conditions.unmet_demand", lambda _: None)
 
     conditions = monitor.poll()
 

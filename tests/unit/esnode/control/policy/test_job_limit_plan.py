@@ -24,6 +24,7 @@ from esnode.jobs.model.spec_parser import SpecRefused, read_spec
 from esnode.jobs.model.state import decode_stored_spec, encode_stored_spec
 from esnode.jobs.placement.rules.curves import default_curve
 from esnode.model.job_states import Phase
+from esnode.model.power_shortfall import PowerShortfall
 from esnode.model.readings.gpu import GpuProcess
 from esnode.model.readings.sample import Reading, Sample, SourceStatus
 from esnode.model.readings.snapshot import GpuJob
@@ -190,26 +191,16 @@ def test_only_pod_on_a_time_sliced_gpu_gets_no_limit(device, reason):
 @pytest.mark.parametrize("is_own", [True, False])
 def test_rack_shortage_is_not_blamed_for_the_jobs_own_limit(is_own):
     deps = SimpleNamespace(
-        power_shortfall=lambda: (2000, 1500),
+        power_shortfall=lambda: PowerShortfall(2000, 1500),
         is_own_limit_binding=lambda gpu: is_own,
-        throttle_watts=int,
-        binding_domain=str,
-        is_peak_binding=bool,
-        is_fallback_binding=bool,
-        temporary_limit=str,
     )
     assert (describe_power_cap(WorkloadManager(deps), OWN_JOB) is None) is is_own
 
 
 def test_power_cap_names_the_throttle_and_omits_queued_jobs():
     deps = SimpleNamespace(
-        power_shortfall=lambda: (2000, 1500),
+        power_shortfall=lambda: PowerShortfall(2000, 1500, throttle_watts=90),
         is_own_limit_binding=lambda gpu: False,
-        throttle_watts=lambda: 90,
-        binding_domain=str,
-        is_peak_binding=bool,
-        is_fallback_binding=bool,
-        temporary_limit=str,
     )
     manager, queued = WorkloadManager(deps), replace(OWN_JOB, phase=Phase.QUEUED, gpus=())
     assert describe_power_cap(manager, OWN_JOB)["throttle_watts"] == 90
