@@ -76,6 +76,16 @@ def duration(value: object) -> str:
     return f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
 
 
+def short_duration(value: object) -> str:
+    """Format seconds in a few characters, as for a table's cell: "14s", "6m", "3h", "2d"."""
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        return UNKNOWN
+    for unit_seconds, letter, limit in ((1, "s", 100), (60, "m", 100), (3600, "h", 48)):
+        if value < unit_seconds * limit:
+            return f"{max(0, int(value // unit_seconds))}{letter}"
+    return f"{int(value // 86400)}d"
+
+
 def exact_duration(seconds: float) -> str:
     """Format seconds with every unit that is not zero, as for a limit: "36 h 30 s"."""
     hours, rest = divmod(math.ceil(seconds), 3600)

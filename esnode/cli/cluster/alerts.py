@@ -11,6 +11,7 @@ import click
 
 from cluster.status.conditions import Severity
 from esnode.base.inputs.ranges import range_list
+from esnode.base.text import short_duration
 from esnode.cli.cluster.alert_test import send_test_alert
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED, wants_color
 from esnode.cli.shared.options import control_endpoint, exits_on_error, query_endpoint
@@ -23,7 +24,7 @@ from esnode.sdk.alerts import read_alerts
 from esnode.sdk.base.errors import parsing_response
 from esnode.views.text.alert_advice import ignore_prompt
 from esnode.views.text.alerts import alert_place, alert_text
-from esnode.views.text.cluster_text import Painter, cell_text, colored, plain, short_duration
+from esnode.views.text.cluster_text import Painter, cell_text, colored, plain
 from esnode.views.text.folding import RUNS_MAX, TROUBLED_MAX, generic
 
 _SEVERITIES = [severity.value for severity in Severity]

@@ -6,7 +6,7 @@ In the node's row, each measurement is a dictionary with a `value`, its `source`
 
 from cluster.base.members import RESPONDING_STATES
 from cluster.status.conditions import ConditionDocument
-from esnode.base.text import UNKNOWN, percent
+from esnode.base.text import UNKNOWN, percent, short_duration
 from esnode.model.documents.cluster import MemberStatus
 from esnode.views.text.cluster_text import (
     Painter,
@@ -19,7 +19,6 @@ from esnode.views.text.cluster_text import (
     long_watts,
     of_total,
     quantity,
-    short_duration,
 )
 from esnode.views.text.text import labelled
 

@@ -18,7 +18,7 @@ from typing import Any, cast
 
 from cluster.base.members import ALL_STATES, RESPONDING_STATES, SILENT_STATES
 from cluster.base.structs import dataclass
-from esnode.base.text import UNKNOWN, percent
+from esnode.base.text import UNKNOWN, percent, short_duration
 from esnode.model.documents.cluster import (
     ClusterStatus,
     ClusterSummary,
@@ -35,7 +35,6 @@ from esnode.views.text.cluster_text import (
     long_watts,
     partial_count,
     quantity,
-    short_duration,
     whole_figure,
 )
 from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row

@@ -8,13 +8,13 @@ their budgets under the legacy key `currencies`.
 from collections.abc import Sequence
 from typing import NamedTuple, cast
 
-from esnode.base.text import UNKNOWN
+from esnode.base.text import UNKNOWN, short_duration
 from esnode.cli.power.currents import current_lines, stated_current_lines
 from esnode.cli.power.text import figures
 from esnode.model.documents.meters import LocalMeter, MeterTotal, PueStatus, SharedMeter
 from esnode.model.documents.other_rack import OtherRackPower
 from esnode.model.documents.power import NodePowerStatus
-from esnode.views.text.cluster_text import cell_text, long_watts, short_duration
+from esnode.views.text.cluster_text import cell_text, long_watts
 from esnode.views.text.table import TableStyle
 from esnode.views.text.text import table
 

@@ -8,7 +8,7 @@ import textwrap
 
 from rich.segment import Segment
 
-from esnode.base.text import duration
+from esnode.base.text import duration, short_duration
 from esnode.views.console import theme
 from esnode.views.console.navigation import MALFORMED, Navigation
 from esnode.views.console.screens import MENU, SCREENS
@@ -16,7 +16,7 @@ from esnode.views.console.screens.common import overloaded_racks, watts_of
 from esnode.views.console.store import CLUSTER, DISCONNECTED, MACHINE, POWER, STATUS, Store
 from esnode.views.console.theme import Line, fit, span, spread
 from esnode.views.text.alerts import alert_place, alert_text
-from esnode.views.text.cluster_text import find, long_watts, quantity, short_duration
+from esnode.views.text.cluster_text import find, long_watts, quantity
 
 WIDE_CELLS = 110
 """From this terminal width on, the sidebar is always shown, and the header has more details."""

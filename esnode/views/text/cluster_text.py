@@ -140,17 +140,6 @@ def celsius(value: float) -> str:
     return f"{value:.0f}"
 
 
-def short_duration(value: object) -> str:
-    """Seconds in the largest unit that fits: 1s, 14s, 6m, 3h, 2d."""
-    seconds = figure(value)
-    if seconds is None:
-        return UNKNOWN
-    for size, letter, limit in ((1, "s", 100), (60, "m", 100), (3600, "h", 48)):
-        if seconds < size * limit:
-            return f"{max(0, int(seconds // size))}{letter}"
-    return f"{int(seconds // 86400)}d"
-
-
 def count(value: object) -> str:
     """Format an integer, or ``-`` if it is unknown."""
     number = figure(value)

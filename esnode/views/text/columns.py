@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeAlias
 
 from cluster.base.members import CURRENT_MEMBER_STATES, RESPONDING_STATES, UNREACHABLE_STATES
 from cluster.base.structs import dataclass, replace
-from esnode.base.text import UNKNOWN, percent
+from esnode.base.text import UNKNOWN, percent, short_duration
 from esnode.model.documents.cluster import MemberStatus, RackStatus
 from esnode.views.text.cluster_text import (
     Units,
@@ -23,7 +23,6 @@ from esnode.views.text.cluster_text import (
     find,
     of_total,
     quantity,
-    short_duration,
     watts,
     whole_figure,
 )

@@ -11,9 +11,9 @@ from typing import Any
 
 from cluster.base.structs import replace
 from esnode.base.clock import unix_seconds
-from esnode.base.text import UNKNOWN, number, size
+from esnode.base.text import UNKNOWN, number, short_duration, size
 from esnode.views.text import measures
-from esnode.views.text.cluster_text import cell_text, figure, find, short_duration
+from esnode.views.text.cluster_text import cell_text, figure, find
 from esnode.views.text.columns import Column, Row
 from esnode.views.text.draw import draw_mark
 from esnode.views.text.rows import RowT

@@ -4,8 +4,9 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from esnode.base.inputs.ranges import range_list
+from esnode.base.text import short_duration
 from esnode.model.documents.cluster import ClusterStatus, ClusterWarning
-from esnode.views.text.cluster_text import cell_text, short_duration
+from esnode.views.text.cluster_text import cell_text
 
 ROWS_MAX = 40
 """A table with more rows is folded."""

@@ -3,10 +3,11 @@
 from collections.abc import Iterator
 
 from cluster.base.structs import replace
+from esnode.base.text import short_duration
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text import fields
-from esnode.views.text.cluster_text import Units, cell_text, short_duration
+from esnode.views.text.cluster_text import Units, cell_text
 from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.free_gpus import state_word
 

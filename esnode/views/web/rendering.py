@@ -8,12 +8,12 @@ from functools import partial
 import jinja2
 from markupsafe import Markup, escape
 
-from esnode.base.text import UNKNOWN, duration, number, percent_text, size
+from esnode.base.text import UNKNOWN, duration, number, percent_text, short_duration, size
 from esnode.model.documents.cluster import ClusterSummary
 from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text import fields
 from esnode.views.text import verdict as _verdict
-from esnode.views.text.cluster_text import long_watts, partial_count, quantity, short_duration
+from esnode.views.text.cluster_text import long_watts, partial_count, quantity
 from esnode.views.text.currents import amperes_text
 from esnode.views.text.free_gpus import counts_text, state_word
 from esnode.views.text.jobs import job_state

@@ -1,6 +1,6 @@
 """The Agent Status screen."""
 
-from esnode.base.text import duration
+from esnode.base.text import duration, short_duration
 from esnode.base.times import utc_text
 from esnode.model.documents.status_rows import CollectorErrorRow
 from esnode.views.console.panels import Fact, Facts, Page
@@ -10,7 +10,6 @@ from esnode.views.console.store import CLUSTER, STATUS, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import level_of, marked
 from esnode.views.text import fields
-from esnode.views.text.cluster_text import short_duration
 from esnode.views.text.columns import ALWAYS, Column
 
 _ERRORS: tuple[Column[CollectorErrorRow], ...] = (

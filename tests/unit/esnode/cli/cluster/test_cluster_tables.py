@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from esnode.base.text import short_duration
 from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, summary, views, warnings
 from esnode.views.text.cluster_text import (
@@ -15,7 +16,6 @@ from esnode.views.text.cluster_text import (
     long_watts,
     plain,
     quantity,
-    short_duration,
     watts,
 )
 from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS
