@@ -16,6 +16,11 @@ FIND_FILES = (
 )
 KEPT_FILES = ["/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-budget", "/var/lib/esnode-power"]
 """The paths that the manual says remain after the package is uninstalled."""
+CONTAINER_ON_REQUEST = """
+while sleep 0.2; do
+    if rm /tmp/$1.request 2> /dev/null; then docker run --gpus all image > /tmp/$1.container; fi
+done
+"""
 
 
 @pytest.fixture
@@ -102,6 +107,42 @@ def test_an_upgrade_and_a_rollback_leave_a_job_untouched(host, packages, newer_p
 
     host.run("esnode job stop train")  # needs pidfd
     host.wait_for("! pgrep -u member sleep")
+
+
+def test_an_upgrade_from_the_last_release_keeps_the_budget_and_the_jobs(
+    host, packages, released_packages
+):
+    def jobs():
+        return {job["name"]: job for job in host.json("esnode job list")["jobs"]}
+
+    host.run("install -m 755 /dev/stdin /usr/local/bin/docker", input='#!/bin/sh\necho "$@"\n')
+    host.run("cat > /tmp/train.sh", input=CONTAINER_ON_REQUEST)
+    host.run(f"dpkg -i {host.upload(released_packages.deb)}")
+    cap(host)
+    refusal = host.run("esnode job submit --gpus 1 -- sleep 1 2>&1", code=4)
+    host.run(" ".join(refusal.split()).rpartition("run: sudo ")[2])
+    host.run("esnode power gate; useradd -G esnode member")
+    for name in ("first", "second", "queued"):
+        submit = f"esnode job submit --name {name} --gpus 1 -- sh train.sh {name}"
+        host.run(f"cd /tmp; runuser -u member -- {submit}")
+    host.wait_for("pgrep -u member -fx 'sh train.sh second'")
+    before = host.json("esnode job show second")
+
+    host.run(f"dpkg -i {host.upload(packages.deb)}; esnode power gate")
+
+    host.wait_for(f"esnode metrics | grep 'build_info.*\"{packages.version}\"'")
+    host.wait_for("esnode power status")  # exits with 0 only while the budget is enforced
+    states = {name: job["state"] for name, job in jobs().items()}
+    assert states == {"first": "running", "second": "running", "queued": "queued"}
+    assert host.json("esnode job show second")["main_pid"] == before["main_pid"]
+
+    host.run("runuser -u member -- touch /tmp/second.request")
+    host.wait_for("test -s /tmp/second.container")
+    (gpu,) = before["gpus"]
+    assert host.run("cat /tmp/second.container") == f'run --gpus "device={gpu}" image'
+
+    host.run("esnode job cancel first")
+    host.wait_for("pgrep -u member -fx 'sh train.sh queued'")
 
 
 @pytest.mark.parametrize("kind", ["rpm", "tar"])
