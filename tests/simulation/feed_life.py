@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from esnode.power.budgets.declared import read_declared_racks
-from esnode.power.node.held_back import temporary_limit_of
+from esnode.power.node.held_back import power_shortfall
 from esnode.sdk import Agent, Operator
 from esnode.sdk.power.reconciler import Reconciler
 from simulations.life.cluster import Cluster
@@ -79,9 +79,10 @@ def lost_feed(rack):
     assert rack.text("cluster alerts").count("feed pdu-a carries almost no load") == 1
     assert "ACTIVE, met" in rack.text("power status")
     assert "under the fallback" in rack.text("power status")
-    limit, is_fallback = temporary_limit_of(rack.life.servers["n1"].agent.power)
-    assert limit.startswith("the fallback of")
-    assert is_fallback
+    shortfall = power_shortfall(rack.life.servers["n1"].agent.power)
+    assert shortfall.demand_watts > shortfall.cap_watts
+    assert shortfall.temporary_limit.startswith("the fallback of")
+    assert shortfall.is_fallback
     print(f"measured use: {rack.caps_watts() / FALLBACK_WATTS:.1%}", flush=True)
     assert rack.caps_watts() >= 0.9 * FALLBACK_WATTS
     assert "after the last good readings" in rack.text("cluster events")

@@ -67,7 +67,7 @@ def power_shortfall(power: PowerController) -> PowerShortfall | None:
         return None
     demand_watts, cap_watts = unmet
     domain_id = power.governor.power.binding_domain(power.now())
-    limit, is_fallback = temporary_limit_of(power)
+    limit, is_fallback = _temporary_limit(power)
     return PowerShortfall(
         demand_watts=demand_watts,
         cap_watts=cap_watts,
@@ -79,7 +79,7 @@ def power_shortfall(power: PowerController) -> PowerShortfall | None:
     )
 
 
-def temporary_limit_of(power: PowerController) -> tuple[str, bool]:
+def _temporary_limit(power: PowerController) -> tuple[str, bool]:
     """Describe the limit on the domain that sets the node's cap, and say if it is a fallback.
 
     The description is empty if no limit is in force.
