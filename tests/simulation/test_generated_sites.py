@@ -24,7 +24,7 @@ DEFECTS = {
         "connected_phases",
         lambda wiring: CONNECTED_PHASES(replace(wiring, lines=tuple(sorted(wiring.lines)))),
     ),
-    "a busway ignores its racks' power factor": (busway, "_derated", lambda breaker, _: breaker),
+    "a busway ignores its racks' power factor": (busway, "derated", lambda breaker, _: breaker),
     "any bound covers any other": (ledgers, "_covers", lambda bound, other: True),
 }
 

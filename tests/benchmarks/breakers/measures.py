@@ -13,6 +13,7 @@ from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.wiring import wanted
 from esnode.power.wiring.ledgers import fewest_bounds
 from simulations.phasors.catalog import SERVERS
+from simulations.phasors.failures import WorstCase
 from tests.benchmarks.breakers.caps import Room, best_caps, fair_caps
 from tests.benchmarks.breakers.planning import USABLE_RATIO, plan_site
 from tests.benchmarks.breakers.site_text import site_text
@@ -196,14 +197,19 @@ def binding_ratios(rack):
     """Return the highest breaker current of a busy rack, as a fraction of its continuous rating.
 
     There are two figures: after the worst failure that the wiring must tolerate, and without a
-    failure.
+    failure. With several PDUs, the loss of one is such a failure.
     """
     site = Site(racks=(rack,))
     watts = _busy_draws(site, plan_of(site))
-    return tuple(
-        max(
-            worst_case.amperes(breaker, watts) / (CONTINUOUS_RATIO * rating)
-            for breaker, rating in worst_case.ratings_amperes.items()
+
+    def ratio(case):
+        return max(
+            case.amperes(breaker, watts) / (CONTINUOUS_RATIO * rating)
+            for breaker, rating in case.ratings_amperes.items()
         )
-        for worst_case in (site.worst_case(), site.worst_case(may_fail=False))
-    )
+
+    intact = site.worst_case(may_fail=False)
+    failures = [site.worst_case()]
+    if len(rack.pdus) > 1:
+        failures.append(WorstCase(intact.site.with_failed_feed(f"{rack.name}.a"), {}))
+    return max(map(ratio, failures)), ratio(intact)
