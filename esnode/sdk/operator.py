@@ -164,9 +164,9 @@ class Operator:
             plan: a plan from `plan_budget`.
             is_full_load: assume that all slots are filled and all GPUs are busy.
         """
-        from esnode.sdk.power.budgets import predict_slowdown
+        from esnode.sdk.previews.slowdown import predict_slowdown
 
-        return predict_slowdown(self._session, plan, is_full_load)
+        return predict_slowdown(self._session.endpoint, plan, is_full_load=is_full_load)
 
     @translated()
     def plan_domain(

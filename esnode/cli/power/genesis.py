@@ -62,10 +62,10 @@ def genesis(
     esnode power create --file r01.toml
     esnode power create --wizard --rack r01
     """
-    from esnode.cli.power.other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_genesis
-    from esnode.cli.power.slowdown import genesis_slowdown
     from esnode.sdk.power.budgets import explaining_floors, plan_custom_budget
+    from esnode.sdk.previews.slowdown import preview_budget_slowdown
+    from esnode.views.text.slowdown import slowdown_text
 
     if sum((file is not None, wizard, propose)) != 1:
         fail("pass exactly one of --file FILE, --wizard, or --propose", code=EXIT_USAGE)
@@ -88,8 +88,7 @@ def genesis(
         spec = run_wizard(context, rack)
     with explaining_floors(session, context):
         plan = plan_custom_budget(context, spec)
-    slowdown = genesis_slowdown(session.endpoint, context.machines, plan.effect)
-    slowdown = with_other_bounds(slowdown, context, [plan.effect.genesis])
+    slowdown = slowdown_text(preview_budget_slowdown(session.endpoint, plan))
     echo(preview_genesis(plan.effect, slowdown), err=as_json or not dry_run)
     if not dry_run:
         confirm(f"Create the power budget of {plan.effect.genesis.domain_id}?", is_sure=is_sure)

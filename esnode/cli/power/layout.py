@@ -39,9 +39,9 @@ def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., Non
         as_json: bool,
         **arguments: Any,
     ) -> None:
-        from esnode.cli.power.other_bounds import with_other_bounds
         from esnode.cli.power.previews import preview_change
-        from esnode.cli.power.slowdown import change_slowdown
+        from esnode.sdk.previews.slowdown import preview_layout_slowdown
+        from esnode.views.text.slowdown import slowdown_text
 
         seconds = seconds_of("--timeout", timeout)
         keys = {
@@ -50,10 +50,9 @@ def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., Non
         operator = open_operator(ctx, keys)
         plan = make_plan(operator, **arguments)
         context = plan.context
-        slowdown = change_slowdown(
-            operator.agent.endpoint, context.machines, plan.config, plan.effect
+        slowdown = slowdown_text(
+            preview_layout_slowdown(operator.agent.endpoint, context, plan.config, plan.effect)
         )
-        slowdown = with_other_bounds(slowdown, context, [plan.config])
         echo(preview_change(plan.effect, context.names, slowdown), err=as_json or not dry_run)
         if not dry_run:
             confirm(f"Apply this change to {plan.config.domain_id}?", is_sure=is_sure)

@@ -14,8 +14,6 @@ from cluster.identity.limit_records import LimitAdded
 from esnode.base.clock import unix_seconds
 from esnode.base.text import duration, number, precise_percent_text
 from esnode.base.times import utc_text
-from esnode.cli.power.other_bounds import with_other_bounds
-from esnode.cli.power.slowdown import limit_effect
 from esnode.cli.power.text import figures
 from esnode.model.domain_draw import complete_watts
 from esnode.power.budgets.budgets import cap_changes, parked_slots
@@ -24,6 +22,9 @@ from esnode.power.curtailment.plan import RackTarget
 from esnode.sdk.base.context import PowerContext, read_domain_power, read_rack_power
 from esnode.sdk.base.session import Session
 from esnode.sdk.curtailment.limit_warnings import limit_notes, total_watts
+from esnode.sdk.previews.other_bounds import read_other_bounds
+from esnode.sdk.previews.slowdown import preview_limit_slowdown
+from esnode.views.text.slowdown import limit_cells, other_bounds_lines
 from esnode.views.text.text import table
 
 
@@ -51,13 +52,14 @@ def preview_limit(
     if predicts:
         headings += ["WATTS PER GPU", "SLOWDOWN", "PARKED"]
         for row, target in zip(rows, targets, strict=True):
-            cells, warnings = limit_effect(
+            preview = preview_limit_slowdown(
                 session.endpoint,
                 context.machines,
                 target.config,
                 target.watts,
                 is_mean=terms.is_mean,
             )
+            cells, warnings = limit_cells(preview), preview.notes
             row += cells
             record_warnings += warnings
             row.append("none" if terms.is_mean else _parked(session, context, target))
@@ -91,12 +93,12 @@ def preview_limit(
     paragraphs = [f"TEMPORARY LIMIT: {terms.reason}", table(headings, rows, right=(1, 2, 3, 4))]
     if predicts:
         # The prediction in the table considers this limit alone, so name what else applies.
-        paragraphs[-1] = with_other_bounds(
-            paragraphs[-1],
+        bounds = read_other_bounds(
             context,
             [target.config for target in targets],
             includes_fallback=terms.is_lost_feed,
         )
+        paragraphs[-1] = "\n".join((paragraphs[-1], *other_bounds_lines(bounds)))
     paragraphs += [_schedule(session, terms), "\n".join(f"note: {note}" for note in notes)]
     return "\n\n".join(filter(None, paragraphs))
 

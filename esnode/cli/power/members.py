@@ -64,9 +64,9 @@ def join(
     esnode power join gpu-17
     esnode power join gpu-17 --slot u07
     """
-    from esnode.cli.power.other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_change, preview_join
-    from esnode.cli.power.slowdown import change_slowdown, newcomer_warnings
+    from esnode.sdk.previews.slowdown import newcomer_warnings, preview_layout_slowdown
+    from esnode.views.text.slowdown import slowdown_text
 
     floor_watts = watts_or_none("--floor", floor)
     seconds = seconds_of("--timeout", timeout)
@@ -81,10 +81,9 @@ def join(
             if line not in plan.notes:  # those follow below
                 note(f"! {line}")
     if layout is not None:
-        slowdown = change_slowdown(
-            operator.agent.endpoint, context.machines, layout.config, layout.effect
+        slowdown = slowdown_text(
+            preview_layout_slowdown(operator.agent.endpoint, context, layout.config, layout.effect)
         )
-        slowdown = with_other_bounds(slowdown, context, [layout.config])
         echo(preview_change(layout.effect, context.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(plan.command, plan.machine.name), err=as_json or not dry_run)
     unmet = newcomer_warnings(operator.agent.endpoint, plan.machine)

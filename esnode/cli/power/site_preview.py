@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.text import UNKNOWN
-from esnode.cli.power.site_advice import budget_advice
-from esnode.cli.power.site_slowdowns import SiteSlowdowns
 from esnode.cli.shared.text import fitted, progress_line
 from esnode.client import AgentEndpoint
 from esnode.model.documents.power import SitePlanDocument, SiteStep
 from esnode.power.site.changes import SiteChange
 from esnode.sdk.forecast.demand import power_documents, read_demand, read_present_load
 from esnode.sdk.power.unmet import planned_conditions, preview_lines, slot_floors
+from esnode.sdk.previews.site_advice import budget_advice
+from esnode.sdk.previews.site_slowdowns import SiteSlowdowns
 from esnode.views.text.cluster_text import cell_text
 from esnode.views.text.text import table
 

@@ -134,6 +134,10 @@ class Forecast:
         )
         return replace(self, demands=at_full_load(self.demands), added=added)
 
+    def under(self, setting: Setting) -> "Forecast":
+        """Return the forecast of the same demand under another budget."""
+        return forecast(setting, self.demands, added=self.added, cache=self.cache)
+
     def with_load(self, load: str) -> "Forecast":
         """Return the forecast if every job declared this `load`."""
         return replace(self, demands=with_load(self.demands, load))

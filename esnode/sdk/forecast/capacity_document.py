@@ -35,7 +35,6 @@ from esnode.model.documents.power import DomainStatus
 from esnode.model.speed_curves import MEASURED
 from esnode.power.forecast.comparison import FULL_SPEED_RATIO, Comparison
 from esnode.power.forecast.domain_part import Setting
-from esnode.power.forecast.forecast import forecast
 from esnode.power.forecast.outlook import (
     GROWTH_SPEED_RATIO,
     SPEED_ERROR_POINTS,
@@ -58,7 +57,8 @@ from esnode.power.forecast.track import RackDraw
 from esnode.sdk.forecast.capacity_feeds import compare_forms
 from esnode.sdk.forecast.demand import NodeReading, known_demands
 from esnode.sdk.forecast.demand_range import least_demands, with_unread_nodes_busy
-from esnode.sdk.forecast.lost_feed import LostFeed, fitting_counts, under_budgets
+from esnode.sdk.forecast.lost_feed import LostFeed, fitting_counts
+from esnode.sdk.forecast.scenario import Scenario, demands_as_read, forecast_lost_feed
 from esnode.sdk.forecast.strict_budget import (
     after_calibration,
     node_to_calibrate,
@@ -107,12 +107,14 @@ def describe_capacity(
     cache = PredictionCache()
 
     # An idle rack shows nothing about its demand, so assume that every GPU is busy.
-    strict = forecast(Setting(layout, budget_watts), thinned(_as_read(readings)), cache=cache)
-    is_idle = strict.planned.speed_ratio is None
+    strict = Scenario(
+        Setting(layout, budget_watts), readings, site_limits="as_read", is_thinned=True, cache=cache
+    )
+    is_idle = strict.expected.planned.speed_ratio is None
     readings = with_unread_nodes_busy(layout, readings)
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
-    draws = list(zip(instants_ms, uncapped_watts(layout, _as_read(readings)), strict=False))
-    demands = (at_full_load if is_idle else thinned)(_as_read(readings))
+    draws = list(zip(instants_ms, uncapped_watts(layout, demands_as_read(readings)), strict=False))
+    demands = (at_full_load if is_idle else thinned)(demands_as_read(readings))
 
     # Predict the rack as it is configured, under its demand and under full load.
     expected = Comparison(
@@ -193,24 +195,17 @@ def describe_capacity(
     return document
 
 
-def _as_read(readings: Mapping[NodeId, NodeReading]) -> Demands:
-    """Return the nodes' demand, without an estimate of what the site's own limits hid."""
-    return {key: reading.demand for key, reading in readings.items() if reading.demand}
-
-
 def _describe_fallback(
     lost_feed: LostFeed, all_feeds: Setting, demands: Demands, added: int
 ) -> FallbackCapacity:
     """Predict the speed with a feed lost."""
-    setting = lost_feed.after(all_feeds)
-    demands = under_budgets(demands, lost_feed.fallbacks)
-    layout, watts, *_ = setting
+    layout, watts, *_ = lost_feed.after(all_feeds)
     room = lost_feed.added_nodes_max(layout, watts)
 
     def speed(nodes: Demands, count: int) -> float | None:
         if room is None or count > room:
             return None
-        return _rounded(forecast(setting, nodes, added=count).planned.speed_ratio)
+        return _rounded(forecast_lost_feed(lost_feed, all_feeds, nodes, count).planned.speed_ratio)
 
     return {
         "watts": watts,
@@ -307,7 +302,7 @@ def _describe_outlook(
     if any(is_held_by_site_limits(node) for node in demands.values()):
         alternatives["limits_kept"] = outlook(demands, best.peak_watts)
     if any(reading.is_limit_guessed for reading in readings.values()):
-        alternatives["never_capped"] = outlook(prepare(_as_read(readings)), best.peak_watts)
+        alternatives["never_capped"] = outlook(prepare(demands_as_read(readings)), best.peak_watts)
     if not is_idle and (least := least_demands(readings)):
         alternatives["least_demand"] = outlook(lifted(thinned(least)), best.peak_watts)
     if not is_metered(demands):

@@ -26,9 +26,9 @@ from esnode.model.power_states import SlotState
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.power.budgets.inventory import InventoryNode, read_machines
 from esnode.power.forecast.domain_part import Setting
-from esnode.power.forecast.forecast import Forecast, forecast
+from esnode.power.forecast.forecast import Forecast
 from esnode.power.forecast.model import Prediction, work_watts
-from esnode.power.forecast.rack import node_slots, thinned
+from esnode.power.forecast.rack import node_slots
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.sdk.forecast.capacity import (
     DomainParts,
@@ -39,13 +39,13 @@ from esnode.sdk.forecast.capacity import (
 )
 from esnode.sdk.forecast.demand import (
     NodeReading,
-    known_demands,
     power_documents,
     read_demand,
     read_present_load,
 )
 from esnode.sdk.forecast.present_work import WORK_SECONDS_MIN
 from esnode.sdk.forecast.restrictions import restriction_warnings
+from esnode.sdk.forecast.scenario import Scenario
 from esnode.sdk.forecast.strict_budget import peak_command, strict_advice
 
 _ADVISED_NODES_MAX = 64
@@ -119,7 +119,7 @@ def predict_present(
     parts = DomainParts(endpoint, socket)
     part, _ = parts.of_rack(rack, setting, cluster)
     full_load_part, _ = parts.of_rack(rack, setting, cluster, is_full=True)
-    expected = forecast(part, thinned(known_demands(readings)), fixed_setting=full_load_part)
+    expected = Scenario(part, readings, full_load_part, is_thinned=True).expected
     caps = expected.caps()
     effect = describe_effect(expected, readings)
     effect["warnings"] += (f"{note}." for note in parts.take_unread_notes())
@@ -177,14 +177,14 @@ def predict_period(
     recorded = {node_id: reading for node_id, reading in readings.items() if reading.period_ms}
     times = [time_ms / 1000 for reading in recorded.values() for time_ms in reading.period_ms or ()]
     is_known = any(_work_seconds(reading) >= WORK_SECONDS_MIN for reading in recorded.values())
-    demands = thinned(known_demands(recorded)) if is_known else {}
+    scenario = Scenario(setting, recorded if is_known else {}, fixed_part, is_thinned=True)
     return {
         "rack": domain_argument(domain["currency"]),
         "budget_watts": setting.budget_watts,
         "peak_watts": setting.peak_watts,
         "recorded_since": optional_utc_text(min(times, default=None)),
         "recorded_until": optional_utc_text(max(times, default=None)),
-        **describe_effect(forecast(setting, demands, fixed_setting=fixed_part), recorded),
+        **describe_effect(scenario.expected, recorded),
         "assumed_nodes": _assumed_nodes(domain, layout, recorded),
         "estimated_nodes": [reading.name for reading in recorded.values() if reading.capped_ratio],
     }

@@ -21,14 +21,15 @@ from esnode.base.text import counted
 from esnode.power.forecast.calibration import freed_watts_max
 from esnode.power.forecast.demand import SLOPE_MAX, SLOPE_MIN
 from esnode.power.forecast.domain_part import Setting
-from esnode.power.forecast.forecast import Forecast, forecast, gain_over
+from esnode.power.forecast.forecast import Forecast, gain_over
 from esnode.power.forecast.model import work_watts
 from esnode.power.forecast.outlook import with_lower_reserves
 from esnode.power.forecast.prediction_cache import PredictionCache
-from esnode.power.forecast.premises import lifted, with_meter_slope
-from esnode.power.forecast.rack import Demands, is_metered, node_slots, thinned
+from esnode.power.forecast.premises import with_meter_slope
+from esnode.power.forecast.rack import Demands, is_metered, node_slots
 from esnode.sdk.forecast.demand import NodeReading, known_demands
 from esnode.sdk.forecast.demand_range import least_demands
+from esnode.sdk.forecast.scenario import Scenario
 
 NOTABLE_RATIO = 0.02
 """A strict budget that slows a fully busy rack by less than this gets no advice."""
@@ -87,14 +88,16 @@ def strict_cost(
     Without the breakers' full rating, the peak is the usual 1.25 times the budget. With
     `lifts_limits`, the site's own GPU limits no longer apply.
     """
-
-    def prepared(nodes: Demands) -> Demands:
-        return thinned(lifted(nodes) if lifts_limits else nodes)
-
     if setting.peak_watts or setting.budget_watts < setting.layout.lowest_budget_watts:
         return None
-    demands = prepared(known_demands(readings))
-    strict = forecast(setting, demands, cache=cache)
+    scenario = Scenario(
+        setting,
+        readings,
+        site_limits="lifted" if lifts_limits else "kept",
+        is_thinned=True,
+        cache=cache,
+    )
+    strict, demands = scenario.expected, scenario.demands
     slowdown_ratio = strict.at_full_load().slowdown_ratio() or 0.0
     if slowdown_ratio < NOTABLE_RATIO:
         return None
@@ -111,10 +114,11 @@ def strict_cost(
     has_room = peak_watts > setting.budget_watts and setting.burst_peak_watts == inf
     peak_gain = None
     if has_work and has_room:
-        peaked = forecast(setting._replace(peak_watts=peak_watts), demands, cache=cache)
+        peaked = strict.under(setting._replace(peak_watts=peak_watts))
         peak_gain = _peak_gain(peaked, strict, is_error_known=is_error_known)
         if peak_gain and (least := least_demands(readings)):
-            after, before = (replace(end, demands=prepared(least)) for end in (peaked, strict))
+            least = scenario.prepared(least)
+            after, before = (replace(end, demands=least) for end in (peaked, strict))
             peak_gain = _between(peak_gain, _stated_gain(after, before))
     return StrictCost(
         full_load_slowdown_ratio=slowdown_ratio,
@@ -245,7 +249,7 @@ def _calibration_gain(
             return None
         freed_watts[key] = freed_watts_max(strict.demands[key], reading.other_draw)
     layout, demands = with_lower_reserves(strict.setting.layout, strict.demands, freed_watts)
-    after = forecast(strict.setting._replace(layout=layout), demands, cache=strict.cache)
+    after = replace(strict, demands=demands).under(strict.setting._replace(layout=layout))
     gain = _stated_gain(after, strict, _LEAST_RECOVERED_RATIO)
     if gain is None or (is_error_known and all(map(_shows_full_reserve, uncalibrated.values()))):
         return gain

@@ -206,30 +206,6 @@ def planned_setting(
     return plan.config, setting.with_fallback(fallback)
 
 
-def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float | None:
-    """Return the largest slowdown that the command's preview shows for a load."""
-    from esnode.power.forecast.forecast import forecast
-    from esnode.sdk.forecast import demand, slowdown
-    from esnode.sdk.power import unmet
-
-    if not isinstance(plan, FirstBudgetPlan | BudgetChangePlan):
-        raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
-    domain, setting = planned_setting(plan)
-    readings = slowdown.read_slots(session.endpoint, plan.context.machines, setting.layout)
-    expected = forecast(setting, demand.known_demands(readings))
-    largest = (expected.at_full_load() if is_full_load else expected).slowdown_ratio()
-    if largest is None or unmet.blocks_work(setting.layout, demand.power_documents(readings)):
-        return None
-    rack = setting if is_rack_domain(domain.domain_id) else None
-    for config in slowdown.overlapping_domains(plan.context.domain_configs.values(), [domain]):
-        if config.domain_id != domain.domain_id:
-            (present, full), _ = slowdown.other_slowdowns(
-                session.endpoint, plan.context, config, rack
-            )
-            largest = max(largest, (full if is_full_load else present) or 0.0)
-    return largest
-
-
 def next_budget(
     session: Session,
     context: PowerContext,
@@ -287,11 +263,11 @@ def explaining_floors(
     try:
         yield
     except FloorsDoNotFit as error:
-        from esnode.sdk.forecast import demand, slowdown
+        from esnode.sdk.forecast import demand, floor_notes
 
         nodes = [node for node in context.machines if node.node_id in error.node_ids]
         readings = demand.read_demand(session.endpoint, session.endpoint, nodes)
-        raise PowerCommandError(*error.lines, *slowdown.floor_lines(readings, config)) from None
+        raise PowerCommandError(*error.lines, *floor_notes.floor_lines(readings, config)) from None
 
 
 def _resolve_domain_name(context: PowerContext, text: str) -> str:

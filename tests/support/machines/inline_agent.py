@@ -18,7 +18,6 @@ from cluster.power.ledger.commands import Slot
 from cluster.power.ledger.layout import Layout
 from esnode.agent.api.status import describe
 from esnode.agent.assembly import power as power_factory
-from esnode.cli.power import slowdown
 from esnode.drivers.nvml import session, slow_fields
 from esnode.model.routes.power import NODE_POWER
 from esnode.power.budgets.inventory import InventoryNode
@@ -26,10 +25,12 @@ from esnode.power.forecast.domain_part import Setting
 from esnode.power.node.view import power_status_of
 from esnode.power.plan.originals import OriginalLimits
 from esnode.power.report.status_rack import describe_power
+from esnode.sdk.previews.slowdown import preview_setting
 from esnode.telemetry.collectors import gpu_detail
 from esnode.telemetry.registry import make_plan
 from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.telemetry.worker import InlineWorkerPool
+from esnode.views.text.slowdown import slowdown_text
 from tests.support.builders.job_records import NOW, OTHER, SPEC, submitted
 from tests.support.harness.agent.ticked_agent import TickedAgent
 
@@ -146,7 +147,7 @@ class InlineAgent:
         node = InventoryNode(
             node_id=NODE_ID, name="gpu-01", rack="r01", state="alive", is_queried=True
         )
-        return " ".join(slowdown.describe(None, [node], None, setting).split())
+        return " ".join(slowdown_text(preview_setting(None, [node], None, setting)).split())
 
     async def enforce(self, cap_watts: int) -> bool:
         """Apply a power cap, as the agent does once a budget is signed.

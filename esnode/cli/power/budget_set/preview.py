@@ -3,22 +3,21 @@
 from dataclasses import dataclass
 
 from cluster.power.domain_ids import domain_argument
-from cluster.power.ledger.fallback import Fallback
 from esnode.cli.power.budget_set.change import BudgetChange
-from esnode.cli.power.other_bounds import with_other_bounds
 from esnode.cli.power.previews import (
     preview_budget,
     preview_first_budget,
     preview_restored_budget,
     summarize_first_budget,
 )
-from esnode.cli.power.slowdown import budget_slowdown, fallback_effect, genesis_slowdown
 from esnode.cli.shared.options import note
 from esnode.cli.shared.text import echo, fitted
 from esnode.client import AgentEndpoint
 from esnode.sdk.base.text import budget_text
-from esnode.sdk.power.budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
+from esnode.sdk.power.budgets import BudgetChangePlan, FirstBudgetPlan
 from esnode.sdk.power.domain_growth import DomainGrowthPlan
+from esnode.sdk.previews.slowdown import preview_budget_slowdown, preview_fallback_slowdown
+from esnode.views.text.slowdown import fallback_slowdown_text, slowdown_text
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -53,17 +52,7 @@ class Preview:
     def _show_first_budget(self, plan: FirstBudgetPlan) -> str:
         name = domain_argument(self.change.request.rack)
         is_rack = self.change.request.racks is None
-        slowdown = genesis_slowdown(
-            self.endpoint,
-            plan.context.machines,
-            plan.effect,
-            plan.peak_watts,
-            self.change.rating_watts,
-            is_brief=not self.is_wide,
-            fallback=self._fallback,
-        )
-        genesis, setting = planned_setting(plan)
-        slowdown = with_other_bounds(slowdown, plan.context, [genesis], self._reader, setting)
+        slowdown = self._slowdown(plan, is_brief=not self.is_wide)
         describe = preview_first_budget if self.is_wide else summarize_first_budget
         self._print(describe(plan.effect, slowdown, plan.peak_watts))
         command = f"esnode power slot add {name if is_rack else 'RACK'} NAME --static W"
@@ -84,16 +73,7 @@ class Preview:
     def _show_new_budget(self, plan: BudgetChangePlan) -> str:
         config, context, effect = plan.config, plan.context, plan.effect
         assert effect is not None
-        slowdown = budget_slowdown(
-            self.endpoint,
-            context.machines,
-            config,
-            effect,
-            self.change.rating_watts,
-            fallback=self._fallback,
-        )
-        _, setting = planned_setting(plan)
-        slowdown = with_other_bounds(slowdown, context, [config], self._reader, setting)
+        slowdown = self._slowdown(plan)
         describe = preview_restored_budget if config.is_removed else preview_budget
         self._print(describe(effect, context.names, slowdown))
         text = budget_text(plan.watts, plan.peak_watts)
@@ -112,16 +92,18 @@ class Preview:
             self._print("", f"FALLBACK: {step}", *(f"! {line}" for line in step.notes))
         if step.after and step.layout and step.after != step.before:
             machines = plan.context.machines
-            self._print("", fallback_effect(self.endpoint, machines, step.layout, step.after))
+            preview = preview_fallback_slowdown(self.endpoint, machines, step.layout, step.after)
+            self._print("", fallback_slowdown_text(preview))
 
-    @property
-    def _fallback(self) -> Fallback | None:
-        step = self.change.budget.fallback
-        return step.after if step else None
-
-    @property
-    def _reader(self) -> AgentEndpoint | None:
-        return self.endpoint if self.reads_other_racks else None
+    def _slowdown(self, plan: FirstBudgetPlan | BudgetChangePlan, *, is_brief: bool = False) -> str:
+        preview = preview_budget_slowdown(
+            self.endpoint,
+            plan,
+            self.change.rating_watts,
+            reads_other_racks=self.reads_other_racks,
+            is_brief=is_brief,
+        )
+        return slowdown_text(preview, with_chart=not is_brief)
 
     def _print(self, *lines: str) -> None:
         echo("\n".join(lines), err=self.is_stderr)

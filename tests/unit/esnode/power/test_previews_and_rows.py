@@ -8,8 +8,6 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.cli.power.capacity_verdict import NAMES, growth, recommendation
-from esnode.cli.power.preview_advice import breaker_note, compute_bound_note, site_limit_warnings
-from esnode.cli.power.slowdown import compared
 from esnode.jobs.placement.rules.job_curve import job_curve
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.forecast.domain_part import Setting, rack_part
@@ -25,6 +23,9 @@ from esnode.sdk.forecast.demand import (
     reading_of_node,
 )
 from esnode.sdk.forecast.predictions import describe_effect
+from esnode.sdk.previews.advice import breaker_note, compute_bound_note, site_limit_warnings
+from esnode.sdk.previews.effects import Load, load_effect
+from esnode.views.text.slowdown import effect_cells
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 
@@ -99,15 +100,18 @@ def test_full_load_is_unknown_and_not_idle_while_limits_cannot_move():
     setting = Setting(layout(OWN), 1250)
     pinned = replace(node(70), highest_watts=node(70).lowest_watts)
 
-    assert compared(forecast(setting, {OWN: pinned}).at_full_load(), None)[0] == "unknown"
+    assert (
+        effect_cells(load_effect(Load.FULL, forecast(setting, {OWN: pinned}).at_full_load()))[0]
+        == "unknown"
+    )
 
 
 def test_present_load_is_called_idle_only_if_no_gpu_has_work():
     setting = Setting(layout(OWN), 1250)
     pinned = replace(node(700), highest_watts=node(700).lowest_watts)
 
-    assert compared(forecast(setting, {OWN: pinned}), None)[0] == "unknown"
-    assert compared(forecast(setting, {OWN: node(70)}), None)[0] == "idle"
+    assert effect_cells(load_effect(Load.PRESENT, forecast(setting, {OWN: pinned})))[0] == "unknown"
+    assert effect_cells(load_effect(Load.PRESENT, forecast(setting, {OWN: node(70)})))[0] == "idle"
 
 
 @pytest.mark.parametrize("gossiped_watts", [800, 1400, 2000])

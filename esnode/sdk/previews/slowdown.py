@@ -1,4 +1,4 @@
-"""The part of a preview that shows GPU watts and the expected slowdown.
+"""Predicts the GPU watts and the slowdown that the preview of a change shows.
 
 Each public function reads the present demand of a rack's nodes, and predicts their speed before and
 after a change. A *genesis* is a rack's first budget, and *site limits* are GPU power limits that
@@ -6,6 +6,7 @@ were set outside esnode. `rating_watts` is the full rating of the rack's breaker
 """
 
 from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
 
 from cluster.base.ids import NodeId
 from cluster.power.domain_ids import domain_argument
@@ -13,105 +14,106 @@ from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.fallback import Fallback
 from cluster.power.ledger.layout import Layout
 from esnode.base.inputs.errors import shortened_list
-from esnode.base.text import UNKNOWN, sentence_list
-from esnode.cli.power.preview_advice import compute_bound_note, peak_advice, site_limit_warnings
+from esnode.base.text import sentence_list
 from esnode.client import AgentEndpoint
-from esnode.power.budgets.budgets import BudgetPlan
 from esnode.power.budgets.floors import needed_floors
-from esnode.power.budgets.genesis import GenesisPlan
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.layout_changes import ChangePlan
-from esnode.power.forecast.domain_part import NO_BURSTS, Setting, in_node_watts
-from esnode.power.forecast.forecast import Forecast, forecast
-from esnode.power.forecast.model import Prediction
+from esnode.power.forecast.domain_part import Setting, in_node_watts
+from esnode.power.forecast.forecast import Forecast
 from esnode.power.forecast.rack import (
     empty_slot_count,
     is_metered,
     node_slots,
 )
 from esnode.power.site.changes import occupied_layout
+from esnode.sdk.base.context import PowerContext
+from esnode.sdk.base.errors import InvalidRequest
+from esnode.sdk.base.plan import Plan
 from esnode.sdk.forecast.demand import NodeReading, known_demands, power_documents, read_demand
+from esnode.sdk.forecast.floor_notes import floor_lines
 from esnode.sdk.forecast.restrictions import node_warnings
-from esnode.sdk.forecast.slowdown import (
-    floor_lines,
-    read_slots,
+from esnode.sdk.forecast.scenario import (
+    Scenario,
+    fallback_setting,
+    limit_setting,
+    read_scenario,
     setting_of,
 )
 from esnode.sdk.forecast.strict_budget import excess_notice, may_exceed_budget
+from esnode.sdk.power.budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
 from esnode.sdk.power.unmet import planned_conditions, preview_lines, slot_floors
-from esnode.views.text.bars import ratio_bars
-from esnode.views.text.text import table
+from esnode.sdk.previews.advice import compute_bound_note, peak_advice, site_limit_warnings
+from esnode.sdk.previews.effects import Load, LoadEffect, SlowdownPreview, load_effect
+from esnode.sdk.previews.other_bounds import read_other_bounds
 
-_PRESENT_LOAD = "present load"
-_FULL_LOAD = "all GPUs busy"
-_FULL_RACK = f"{_FULL_LOAD}, empty slots filled"
 _SETTLE_MINUTES = 2
 """In a shorter record, the meters' readings of an earlier load distort a prediction."""
-# Cells for (watts per GPU, slowdown).
-_IDLE = ("idle", UNKNOWN)
-_UNPREDICTED = ("unknown", UNKNOWN)
-_BLOCKED = "This budget would NOT be enforced, and would stop work, so no slowdown is predicted."
 _FULL_LOAD_NOTE = "The last row assumes that every GPU demands its maximum; lighter jobs slow less."
 
 
-def genesis_slowdown(
+def preview_budget_slowdown(
     socket: AgentEndpoint,
-    machines: Sequence[InventoryNode],
-    plan: GenesisPlan,
-    peak_watts: int | None = None,
+    plan: FirstBudgetPlan | BudgetChangePlan,
     rating_watts: int | None = None,
     *,
+    reads_other_racks: bool = False,
     is_brief: bool = False,
-    fallback: Fallback | None = None,
-) -> str:
-    """Describe the effect of a rack's first budget."""
-    layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
-    after = Setting(layout, plan.genesis.budget_watts, peak_watts).with_fallback(fallback)
-    name = domain_argument(plan.genesis.domain_id)
-    return describe(
-        socket, machines, None, after, rating_watts=rating_watts, name=name, is_brief=is_brief
-    )
-
-
-def budget_slowdown(
-    socket: AgentEndpoint,
-    machines: Sequence[InventoryNode],
-    config: DomainConfig,
-    plan: BudgetPlan,
-    rating_watts: int | None = None,
-    *,
-    fallback: Fallback | None = None,
-) -> str:
-    """Describe the effect of a new budget, with the fallback that it will have."""
-    layout = occupied_layout(config)
-    before = setting_of(config)
-    after = Setting(layout, plan.new_watts, plan.command.peak_watts).with_fallback(fallback)
-    # The plan's own notes name these nodes' floors, with the command that raises each.
-    low_slots = {slot.name for slot in needed_floors(config, machines)}
-    noted = {slot.node_id for slot in config.slots if slot.name in low_slots}
-    return describe(
+) -> SlowdownPreview:
+    """Predict the effect of a first or a new budget, with the fallback that it will have."""
+    context = plan.context
+    domain, after = planned_setting(plan)
+    config = before = None
+    noted: set[NodeId | None] = set()
+    if isinstance(plan, BudgetChangePlan):
+        config = plan.config
+        before = None if config.is_removed else setting_of(config)
+        # The plan's own notes name these nodes' floors, with the command that raises each.
+        low_slots = {slot.name for slot in needed_floors(config, context.machines)}
+        noted = {slot.node_id for slot in config.slots if slot.name in low_slots}
+    preview = preview_setting(
         socket,
-        machines,
-        None if config.is_removed else before,
+        context.machines,
+        before,
         after,
         config,
         rating_watts,
         noted,
-        name=domain_argument(config.domain_id),
+        name=domain_argument(domain.domain_id),
+        is_brief=is_brief,
     )
+    reader = socket if reads_other_racks else None
+    return replace(preview, other_bounds=read_other_bounds(context, [domain], reader, after))
 
 
-def change_slowdown(
-    socket: AgentEndpoint, machines: Sequence[InventoryNode], config: DomainConfig, plan: ChangePlan
-) -> str:
-    """Describe the effect of a change to slots or margin."""
+def predict_slowdown(socket: AgentEndpoint, plan: Plan, *, is_full_load: bool) -> float | None:
+    """Return the largest slowdown that a budget's preview shows for a load; None if unknown."""
+    if not isinstance(plan, FirstBudgetPlan | BudgetChangePlan):
+        raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
+    preview = preview_budget_slowdown(socket, plan, reads_other_racks=True, is_brief=True)
+    if not preview.loads:
+        return None
+    present, full = preview.loads
+    if (own_ratio := (full if is_full_load else present).after.slowdown_ratio) is None:
+        return None
+    others = (
+        budget.full if is_full_load else budget.present for budget in preview.other_bounds.budgets
+    )
+    return max([own_ratio, *(other.after.slowdown_ratio or 0.0 for other in others)])
+
+
+def preview_layout_slowdown(
+    socket: AgentEndpoint, context: PowerContext, config: DomainConfig, plan: ChangePlan
+) -> SlowdownPreview:
+    """Predict the effect of a change to slots or margin."""
     before, after = (
         setting_of(config)._replace(
             layout=occupied_layout(config, layout), budget_watts=plan.budget_watts
         )
         for layout in (plan.before, plan.after)
     )
-    return describe(socket, machines, before, after)
+    preview = preview_setting(socket, context.machines, before, after)
+    return replace(preview, other_bounds=read_other_bounds(context, [config]))
 
 
 def newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[str]:
@@ -120,66 +122,47 @@ def newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[str
     return preview_lines(planned_conditions({}, documents))
 
 
-def limit_effect(
+def preview_limit_slowdown(
     socket: AgentEndpoint,
     machines: Sequence[InventoryNode],
     config: DomainConfig,
     watts: int,
     *,
     is_mean: bool,
-) -> tuple[list[str], list[str]]:
-    """Return the cells of `limit_slowdown`, and the warnings about them."""
-    layout = occupied_layout(config)
-    readings = read_slots(socket, machines, layout)
-    present = known_demands(readings)
-    if not any(node.gpus for node in present.values()):
-        return [UNKNOWN, UNKNOWN], []
-    limited = Setting(layout, max(layout.lowest_budget_watts, min(watts, config.budget_watts)))
-    if is_mean:
-        peak_watts = config.peak_watts or config.budget_watts
-        limited = Setting(layout, min(watts, config.budget_watts), peak_watts, NO_BURSTS)
-    expected = forecast(limited, present)
-    cells = compared(expected, forecast(setting_of(config), present).planned)
+) -> SlowdownPreview:
+    """Predict the present load under a temporary limit."""
+    scenario = read_scenario(socket, machines, limit_setting(config, watts, is_mean=is_mean))
+    expected, readings = scenario.expected, scenario.readings
+    if not expected.has_gpus:
+        return SlowdownPreview()
+    before = expected.under(setting_of(config)).planned
     restrictions = node_warnings(power_documents(readings).values())
-    return cells, [*_short_record_note(readings, expected, has_peak=is_mean), *restrictions]
+    return SlowdownPreview(
+        loads=(load_effect(Load.PRESENT, expected, before),),
+        notes=(*_short_record_note(readings, expected, has_peak=is_mean), *restrictions),
+    )
 
 
-def fallback_effect(
+def preview_fallback_slowdown(
     socket: AgentEndpoint, machines: Sequence[InventoryNode], layout: Layout, fallback: Fallback
-) -> str:
-    """Describe the caps and the slowdown while a fallback applies."""
-    readings = read_slots(socket, machines, layout)
-    present = known_demands(readings)
-    peak_watts = fallback.peak_watts if fallback.peak_watts > fallback.watts else None
-    expected = forecast(Setting(layout, fallback.watts, peak_watts, NO_BURSTS), present)
-    if not any(node.gpus for node in present.values()):
-        return "Caps with a feed lost are unknown: no node reports GPUs with a power limit."
-    rows = []
-    busy = expected.at_full_load(fills_slots=False)
-    for label, load in ((_PRESENT_LOAD, expected), (_FULL_LOAD, busy)):
-        caps = load.caps().values()
-        span = " to ".join(f"{cap:,}" for cap in sorted({min(caps), max(caps)}))
-        rows.append([label, f"{span} W", *compared(load, None)])
-    if empty_slot_count(layout):
-        rows.append([_FULL_RACK, UNKNOWN, *compared(expected.at_full_load(), None)])
-    lines = [table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)]
-    lines += _short_record_note(readings, expected, has_peak=bool(peak_watts))
-    return "\n".join(lines)
-
-
-def compared(after: Forecast, before: Prediction | None) -> list[str]:
-    """Return the cells for watts per GPU and slowdown, each with its old value if that differs."""
-    new = _cells(after, after.planned)
-    if new == _UNPREDICTED:
-        return list(_IDLE if after.is_idle else _UNPREDICTED)
-    old = _cells(after, before) if before else new
-    return [
-        new_cell if old_cell == new_cell else f"{new_cell} (was {old_cell})"
-        for old_cell, new_cell in zip(old, new, strict=True)
+) -> SlowdownPreview:
+    """Predict the caps and the slowdown while a fallback applies."""
+    scenario = read_scenario(socket, machines, fallback_setting(layout, fallback))
+    expected = scenario.expected
+    if not expected.has_gpus:
+        return SlowdownPreview()
+    loads = [
+        load_effect(Load.PRESENT, expected, with_caps=True),
+        load_effect(Load.FULL, expected.at_full_load(fills_slots=False), with_caps=True),
     ]
+    if empty_slot_count(layout):
+        loads.append(load_effect(Load.FULL_RACK, expected.at_full_load()))
+    has_peak = bool(scenario.setting.peak_watts)
+    notes = _short_record_note(scenario.readings, expected, has_peak=has_peak)
+    return SlowdownPreview(loads=tuple(loads), notes=tuple(notes))
 
 
-def describe(
+def preview_setting(
     socket: AgentEndpoint,
     machines: Sequence[InventoryNode],
     before: Setting | None,
@@ -190,20 +173,20 @@ def describe(
     *,
     name: str = "",
     is_brief: bool = False,
-) -> str:
-    """Read the nodes' demand, and describe the slowdown with its assumptions and warnings.
+) -> SlowdownPreview:
+    """Read the nodes' demand, and predict the slowdown with its assumptions and warnings.
 
     `before` is None if the rack has no budget now. `noted_floors` are the nodes about whose low
     floors the preview warns elsewhere. `name` is the rack, if the command accepts `--peak`.
-    `is_brief` omits the chart and the explanations, but no warning.
+    `is_brief` omits the explanations, but no warning.
     """
     if after.layout.portions.is_partial:
         # The advice below is about a rack's own watts and slots.
         after = in_node_watts(after)
         config = rating_watts = None
         name = ""
-    readings = read_slots(socket, machines, after.layout)
-    present_demands = known_demands(readings)
+    scenario = read_scenario(socket, machines, after)
+    expected, readings = scenario.expected, scenario.readings
     floors = {
         node_id: watts
         for node_id, watts in slot_floors(after.layout).items()
@@ -215,27 +198,12 @@ def describe(
         warnings.insert(0, excess_notice(name, after, "omit --peak"))
     if any(condition.blocks_work for condition in unmet):
         explained = floor_lines(readings, config, only_oversized=config is not None)
-        return "\n".join((_BLOCKED, *explained, *warnings))
-    if not any(node.gpus for node in present_demands.values()):
-        unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
-        return "\n".join((unknown, *warnings))
+        return SlowdownPreview(blocks_work=True, notes=(*explained, *warnings))
+    if not expected.has_gpus:
+        return SlowdownPreview(notes=tuple(warnings))
 
     is_first_budget = before is None
-    full_label = _FULL_RACK if empty_slot_count(after.layout) else _FULL_LOAD
-    expected = forecast(after, present_demands)
-    loads = {_PRESENT_LOAD: expected, full_label: expected.at_full_load()}
-    earlier: list[Prediction | None] = [None, None]
-    if before is not None:
-        unchanged = forecast(before, present_demands)
-        earlier = [unchanged.planned, unchanged.at_full_load().planned]
-    elif any(reading.limited for reading in readings.values()):
-        earlier = [load.now for load in loads.values()]
-    rows = [
-        [label, *compared(load, old)]
-        for (label, load), old in zip(loads.items(), earlier, strict=True)
-    ]
-    lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
-    lines += compute_bound_note(expected)
+    lines = list(compute_bound_note(expected))
     if not is_brief:
         lines.append(_FULL_LOAD_NOTE)
     if name:
@@ -255,13 +223,13 @@ def describe(
             f"The power limit of a GPU of {sentence_list(fixed_nodes)} cannot be set, because its "
             "firmware controls it. That GPU counts as a fixed load, at its maximum."
         )
-    if after.peak_watts and not is_metered(present_demands):
+    if after.peak_watts and not is_metered(scenario.demands):
         lines.append("Without a node or rack meter, fans and CPUs count at their assumed maximum.")
     elif after.peak_watts and expected.is_idle:
         lines.append("Full load is extrapolated from idle nodes. A preview under load is closer.")
     lines += _short_record_note(readings, expected, has_peak=bool(after.peak_watts))
     slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}
-    if unread := len(slot_node_ids) - len(present_demands):
+    if unread := len(slot_node_ids) - len(scenario.demands):
         lines.append(
             f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
         )
@@ -290,7 +258,21 @@ def describe(
         )
     lines += (f"! {line}" for line in node_warnings(power_documents(readings).values()))
     lines += site_limit_warnings(expected, readings, rating_watts)
-    return ("" if is_brief else _answer(loads)) + "\n".join((*lines, *warnings))
+    return SlowdownPreview(loads=_loads(scenario, before), notes=(*lines, *warnings))
+
+
+def _loads(scenario: Scenario, before: Setting | None) -> tuple[LoadEffect, LoadEffect]:
+    """Compare the present load and full load with the old budget, or else the site's limits."""
+    present = scenario.expected
+    full = present.at_full_load()
+    old_present = old_full = None
+    if before is not None:
+        unchanged = present.under(before)
+        old_present, old_full = unchanged.planned, unchanged.at_full_load().planned
+    elif any(reading.limited for reading in scenario.readings.values()):
+        old_present, old_full = present.now, full.now
+    full_load = Load.FULL_RACK if empty_slot_count(scenario.setting.layout) else Load.FULL
+    return load_effect(Load.PRESENT, present, old_present), load_effect(full_load, full, old_full)
 
 
 def _short_record_note(
@@ -314,24 +296,3 @@ def _short_record_note(
             f"Meters lag, and little is recorded; repeat this preview in {_SETTLE_MINUTES} minutes."
         ]
     return []
-
-
-def _answer(loads: Mapping[str, Forecast]) -> str:
-    """Return one figure and its chart, as a paragraph that previews move to their top."""
-    speeds = {
-        label: speed
-        for label, load in loads.items()
-        if (speed := load.planned.speed_ratio) is not None
-    }
-    if not speeds:
-        return ""
-    label = next(iter(speeds))
-    when = "at the present load" if label == _PRESENT_LOAD else "when all GPUs are busy"
-    chart = ratio_bars([(name, ratio, f"{ratio:.0%} speed") for name, ratio in speeds.items()])
-    return f"Expected slowdown {when}: {loads[label].slowdown_ratio():.0%}\n{chart}\n\n"
-
-
-def _cells(expected: Forecast, prediction: Prediction) -> tuple[str, str]:
-    if (slowdown := expected.slowdown_ratio(prediction)) is None:
-        return _UNPREDICTED
-    return f"{prediction.gpu_watts:,.0f} W", f"{slowdown:.0%}"

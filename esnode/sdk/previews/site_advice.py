@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING
 from cluster.power.domain_ids import domain_argument
 from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import shortened_list
-from esnode.cli.power.site_slowdowns import SiteSlowdowns
 from esnode.power.forecast.domain_part import Setting
-from esnode.power.forecast.forecast import forecast
 from esnode.power.wiring.ids import is_circuit_domain
-from esnode.sdk.forecast.demand import known_demands, power_documents
+from esnode.sdk.forecast.demand import power_documents
+from esnode.sdk.forecast.scenario import Scenario
 from esnode.sdk.forecast.strict_budget import (
     NOTABLE_RATIO,
     excess_notice,
@@ -21,6 +20,7 @@ from esnode.sdk.forecast.strict_budget import (
 )
 from esnode.sdk.power.breakers import rating_of_wiring
 from esnode.sdk.power.unmet import blocks_work
+from esnode.sdk.previews.site_slowdowns import SiteSlowdowns
 
 if TYPE_CHECKING:
     from esnode.sdk.power.site import SitePlan
@@ -48,7 +48,7 @@ def _strict_cost(
         readings = slowdowns.readings_of(setting.layout)
         if setting.peak_watts or blocks_work(setting.layout, power_documents(readings)):
             continue
-        ratio = forecast(setting, known_demands(readings)).at_full_load().slowdown_ratio()
+        ratio = Scenario(setting, readings).expected.at_full_load().slowdown_ratio()
         if ratio and ratio >= NOTABLE_RATIO:
             costs[domain_id] = ratio
     if not costs:

@@ -6,10 +6,9 @@ from math import ceil
 from cluster.base.ids import NodeId
 from cluster.power.ledger.commands import MILLION
 from esnode.base.text import sentence_list
-from esnode.power.forecast.domain_part import Setting
-from esnode.power.forecast.forecast import Forecast, forecast, gain_over
+from esnode.power.forecast.forecast import Forecast, gain_over
 from esnode.power.forecast.rack import is_metered, node_slots
-from esnode.sdk.forecast.demand import NodeReading, known_demands
+from esnode.sdk.forecast.demand import NodeReading
 from esnode.sdk.forecast.strict_budget import strict_advice
 
 _NOTABLE_RATIO = 0.03
@@ -60,7 +59,7 @@ def breaker_note(expected: Forecast, rating_watts: int | None) -> Iterator[str]:
     if not rating_watts or rating_watts <= (setting.peak_watts or setting.budget_watts):
         return
 
-    peaked = forecast(setting._replace(peak_watts=rating_watts), expected.demands)
+    peaked = expected.under(setting._replace(peak_watts=rating_watts))
     effects = []
     for load, without_rating, with_rating in (
         ("at the present load", expected, peaked),
@@ -81,14 +80,13 @@ def site_limit_warnings(
     """Say whether the budget lowers the site's GPU limits, and what lifting them would gain."""
     if not (names := [reading.name for reading in readings.values() if reading.limited]):
         return
-    setting = expected.setting
     busy = expected.at_full_load(fills_slots=False)
     site_watts = busy.now.gpu_watts or 0.0
     planned_watts = busy.planned.gpu_watts or 0.0
     if planned_watts < _KEPT_RATIO * site_watts:
         yield (
             f"! At full load, this lowers GPU limits from the site's {site_watts:,.0f} W to "
-            f"{planned_watts:,.0f} W. {_peak_advice(setting, readings, site_watts, rating_watts)}"
+            f"{planned_watts:,.0f} W. {_peak_advice(expected, readings, site_watts, rating_watts)}"
         )
     lifting = gain_over(expected.lifted, expected.planned)
     points = round(lifting.points) if lifting else 0
@@ -102,12 +100,13 @@ def site_limit_warnings(
 
 
 def _peak_advice(
-    setting: Setting,
+    expected: Forecast,
     readings: Mapping[NodeId, NodeReading],
     site_watts: float,
     rating_watts: int | None,
 ) -> str:
     """Name the peak that covers the site's limits, and say whether it would keep them."""
+    setting = expected.setting
     layout = setting.layout
     slots = node_slots(layout)
     highest = {
@@ -125,12 +124,11 @@ def _peak_advice(
     peak_watts = _PEAK_STEP_WATTS * ceil(needed_watts / _PEAK_STEP_WATTS)
     opening = f"With fans and CPUs, the site's limits already allow {allowed_watts / 1000:,.1f} kW"
     option = f"`--peak {peak_watts / 1000:g}kW`"
-    demands = known_demands(readings)
     if rating_watts and peak_watts > rating_watts:
         return f"{opening}; a peak that keeps them would exceed the breaker's rating."
-    if not is_metered(demands):
+    if not is_metered(expected.demands):
         return f"{opening}; {option} would permit them, but needs a rack or node meters."
-    peaked = forecast(setting._replace(peak_watts=peak_watts), demands)
+    peaked = expected.under(setting._replace(peak_watts=peak_watts))
     peaked_watts = peaked.at_full_load(fills_slots=False).planned.gpu_watts or 0.0
     if peaked_watts >= _KEPT_RATIO * site_watts:
         return f"{opening}; {option} keeps them, if the breaker can carry that."

@@ -16,7 +16,7 @@ from esnode.power.forecast.nested import JointPrediction
 from esnode.power.forecast.rack import node_slots
 from esnode.power.site.changes import Action
 from esnode.sdk.forecast.demand import NodeReading, known_demands, power_documents
-from esnode.sdk.forecast.slowdown import setting_of
+from esnode.sdk.forecast.scenario import setting_of
 from esnode.sdk.power.unmet import blocks_work
 
 if TYPE_CHECKING:
