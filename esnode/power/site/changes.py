@@ -1,4 +1,4 @@
-"""Compares a site file with the operator log, and orders the changes so that every bound holds.
+"""Compares a site file with the operator log, and gives each change its stage in the order.
 
 The *site file* declares the power budgets of racks and of the *domains* above them, such as rows.
 The *operator log* holds the budgets that are signed now. These terms recur:
@@ -12,20 +12,12 @@ The *operator log* holds the budgets that are signed now. These terms recur:
 - A *divided* domain is too large for the agents to share, so its *parts* get budgets that add up to
   at most its own.
 
-The order is:
-
-1. Fallbacks, new budgets and cuts come first. They only add or tighten bounds. New and higher
-   static loads follow, so each must fit the budgets from before any raise.
-2. A divided domain is declared once its parts fit, and before any of them is raised.
-3. Raises come next, then the racks that a domain gains and may need them for.
-4. A rack leaves a domain once its new domains hold, so it is never outside both.
-5. Removals follow, and then the *late* changes: a cut that had to wait for a rack's floors to go,
-   and the raise of a fixed rack, whose static load had to rise or go first.
+`esnode.power.budgets.order` explains the order.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
-from enum import IntEnum
+from enum import Enum, auto
 from typing import NamedTuple
 
 from cluster.base.members import MemberState
@@ -45,6 +37,7 @@ from esnode.power.budgets.errors import FloorsDoNotFit, PowerCommandError, raise
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.layout_changes import floor_for, slot_name
 from esnode.power.budgets.nested_domains import check_any_member, check_domain_name, slots_by_rack
+from esnode.power.budgets.order import Stage, fallback_stage
 from esnode.power.site.divisions import division_excess
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.membership import Membership, plan_membership
@@ -76,26 +69,42 @@ def budget_of(domain: SiteDomain | DomainConfig | Declaration) -> Budget:
     return Budget(domain.budget_watts, domain.peak_watts)
 
 
-class Action(IntEnum):
-    """In the order in which they are applied."""
+class Action(Enum):
+    """What a change does."""
 
-    FALLBACK = 0
-    CREATE_RACK = 1
-    LOWER = 2
-    STATIC_LOAD = 3
-    CREATE_DOMAIN = 4
-    METERS = 5
-    DIVIDE = 6
-    RAISE = 7
-    CHANGE_RACKS = 8
-    FIXED_RACK = 9
-    REMOVE_RACKS = 10
-    REMOVE = 11
-    FLOOR = 12
-    """Applied with the static loads."""
-    END_CUT = 13
-    WIRING = 14
-    """Applied with the new domains, unless the change has a later `wiring_stage`."""
+    FALLBACK = auto()
+    CREATE_RACK = auto()
+    LOWER = auto()
+    FLOOR = auto()
+    STATIC_LOAD = auto()
+    CREATE_DOMAIN = auto()
+    METERS = auto()
+    DIVIDE = auto()
+    RAISE = auto()
+    CHANGE_RACKS = auto()
+    FIXED_RACK = auto()
+    REMOVE_RACKS = auto()
+    REMOVE = auto()
+    END_CUT = auto()
+    WIRING = auto()
+
+
+_STAGES = {
+    Action.CREATE_RACK: Stage.CREATE_RACK,
+    Action.LOWER: Stage.LOWER,
+    Action.FLOOR: Stage.SLOTS,
+    Action.STATIC_LOAD: Stage.SLOTS,
+    Action.CREATE_DOMAIN: Stage.CREATE_DOMAIN,
+    Action.METERS: Stage.METERS,
+    Action.DIVIDE: Stage.DIVIDE,
+    Action.RAISE: Stage.RAISE,
+    Action.CHANGE_RACKS: Stage.ADD_RACKS,
+    Action.FIXED_RACK: Stage.FIXED_RACK,
+    Action.REMOVE_RACKS: Stage.REMOVE_RACKS,
+    Action.REMOVE: Stage.REMOVE,
+    Action.END_CUT: Stage.END_CUT,
+}
+"""The usual stage of each action. That of a fallback or a wiring depends on the change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,16 +128,16 @@ class SiteChange:
     fallback: Fallback | None = None
     ends_cut: bool = False
     wiring_step: WiringStep | None = None
-    wiring_stage: Action = field(default=Action.CREATE_DOMAIN, repr=False)
+    wiring_stage: Stage = field(default=Stage.CREATE_DOMAIN, repr=False)
 
     @property
-    def stage(self) -> int:
+    def stage(self) -> Stage:
         """The position in the order of changes."""
-        if self.action is Action.FLOOR:
-            return Action.STATIC_LOAD
-        if self.wiring_step is not None:
+        if self.action is Action.FALLBACK:
+            return fallback_stage(self.fallback)
+        if self.action is Action.WIRING:
             return self.wiring_stage
-        return Action.REMOVE + 1 if self.is_late else self.action
+        return Stage.LATE if self.is_late else _STAGES[self.action]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -355,7 +364,7 @@ def _ends_cut(config: DomainConfig, budget: Budget, state: SiteState) -> bool:
 def _fallback_change(
     domain: SiteDomain, state: SiteState, warnings: list[str], *, prune: bool
 ) -> Iterator[SiteChange]:
-    """Yield the change of a domain's fallback, if any. Removing one is a late change."""
+    """Yield the change of a domain's fallback, if any."""
     config = state.configs.get(domain.domain_id)
     wanted = domain.fallback
 
@@ -377,7 +386,6 @@ def _fallback_change(
             action=Action.FALLBACK,
             domain_id=domain.domain_id,
             fallback=wanted,
-            is_late=not wanted,
             ends_cut=ends_cut,
         )
     else:

@@ -4,9 +4,8 @@ Each step is planned again just before it is signed, and a new plan starts from 
 interrupted run is resumed by applying the same file.
 
 The site file declares the budgets of all racks, rows and feeds. `plan_site` compares it with the
-cluster, and returns the differences as `SiteChange`s, ordered by *stage*. The stages are the values
-of `Action`. A *declaration* is a signed record of what the file says about a domain, such as its
-parts or meters.
+cluster, and returns the differences as `SiteChange`s, ordered by their `Stage`. A *declaration* is
+a signed record of what the file says about a domain, such as its parts or meters.
 
 Terms:
 
@@ -33,6 +32,7 @@ from esnode.power.budgets.cuts import fallback_ceiling, within_cut
 from esnode.power.budgets.errors import PowerCommandError, raise_if_any
 from esnode.power.budgets.fallback import absence_note, fallback_notes, maxima_of
 from esnode.power.budgets.nested_domains import domains_above, fixed_slot, racks_in
+from esnode.power.budgets.order import Stage, in_order
 from esnode.power.budgets.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import (
     Action,
@@ -85,7 +85,7 @@ class SitePlan(Plan):
     """The changes that a site file requires, in order.
 
     They are applied in three parts, with a wait for enforcement between them: first the stages
-    before `Action.DIVIDE`, which tighten bounds; then those that raise budgets; and last those that
+    before `Stage.DIVIDE`, which tighten bounds; then those that raise budgets; and last those that
     take racks out of domains or remove domains. So no watts are handed out before the nodes that
     held them have let go.
     """
@@ -98,13 +98,13 @@ class SitePlan(Plan):
 
     def _execute(self, run: Run) -> bool:
         sign_intent(run, self.changing_racks - changing_racks(self.context.log.log), is_open=True)
-        self._apply_stages(run, 0, Action.DIVIDE)
-        if any(change.stage >= Action.DIVIDE for change in self.changes):
+        self._apply_stages(run, 0, Stage.DIVIDE)
+        if any(change.stage >= Stage.DIVIDE for change in self.changes):
             _wait_for_bounds(run, self._bounds_before_raising(), "nothing was raised")
-        self._apply_stages(run, Action.DIVIDE, Action.REMOVE_RACKS)
+        self._apply_stages(run, Stage.DIVIDE, Stage.REMOVE_RACKS)
         if next_domains := list(self._bounds_before_leaving()):
             _wait_for_bounds(run, next_domains, "no rack has left its domain")
-        self._apply_stages(run, Action.REMOVE_RACKS, inf)
+        self._apply_stages(run, Stage.REMOVE_RACKS, inf)
         sign_intent(run, self.changing_racks, is_open=False)
         if run.timeout_seconds:
             changed = (change.domain_id for change in self.changes if change.layout is not None)
@@ -142,10 +142,10 @@ class SitePlan(Plan):
         yield from (key for key, domain in self.site.items() if leaving.intersection(domain.racks))
         # A circuit's budget goes only when those that take over from it hold.
         if any(
-            change.wiring_step and change.stage >= Action.REMOVE_RACKS for change in self.changes
+            change.wiring_step and change.stage >= Stage.REMOVE_RACKS for change in self.changes
         ):
             for change in self.changes:
-                if change.wiring_step and change.layout and change.stage < Action.REMOVE_RACKS:
+                if change.wiring_step and change.layout and change.stage < Stage.REMOVE_RACKS:
                     yield change.domain_id
 
     def _bounds_before_raising(self) -> Iterator[PowerDomainId]:
@@ -154,7 +154,7 @@ class SitePlan(Plan):
         for change in self.changes:
             if change.action is Action.WIRING and change.layout is None:
                 continue  # neither the wiring's record nor a removal lowers a cap
-            if change.stage < Action.DIVIDE:
+            if change.stage < Stage.DIVIDE:
                 yield change.domain_id
             elif change.action is Action.FIXED_RACK:
                 rack_domain, _ = change.load
@@ -385,11 +385,19 @@ def plan_site(
             noun = domain_kind(change.domain_id)
             notes = oversized_notes(change.after.watts, slots, context.machines, noun)
             warnings += (f"{name_in_file(change.domain_id)}: {line}" for line in notes)
-    changes = sorted([*changes, *wiring.changes], key=lambda change: change.stage)
+    changes = in_order((change.stage, change) for change in (*changes, *wiring.changes))
     racks = _changing_racks(context, site, changes) - wiring.failed_racks
     if racks and not changes:  # an interrupted run has signed all but its last record
         first = rack_domain_id(min(racks))
-        changes.append(SiteChange(action=Action.WIRING, domain_id=first, racks=(*sorted(racks),)))
+        # The earlier run may not have waited for its bounds, so this step comes after the waits.
+        changes.append(
+            SiteChange(
+                action=Action.WIRING,
+                domain_id=first,
+                racks=(*sorted(racks),),
+                wiring_stage=Stage.LATE,
+            )
+        )
     return SitePlan(
         changing_racks=racks,
         steps=tuple(map(describe, changes)),

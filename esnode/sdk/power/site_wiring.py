@@ -19,6 +19,7 @@ from esnode.base.inputs.errors import BadValue, first_errors
 from esnode.base.inputs.placeholders import only_name
 from esnode.base.text import sentence_list, watts_text
 from esnode.power.budgets.errors import PowerCommandError, raise_if_any
+from esnode.power.budgets.order import Stage
 from esnode.power.site.changes import (
     Action,
     Budget,
@@ -263,14 +264,14 @@ def _plan_table(
     elif not is_rack:
         warnings += busway_warnings(site, domain_id, plans)
 
-    stage = Action.CREATE_DOMAIN
+    stage = Stage.CREATE_DOMAIN
     if not is_rack and not set(state.racks.get(domain_id, ())) <= set(racks):
-        stage = Action.REMOVE_RACKS  # a rack leaves a busway's lines when it leaves the busway
+        stage = Stage.REMOVE_RACKS  # a rack leaves a busway's lines when it leaves the busway
     elif any(
         plan.existing is not None and plan.layout.lowest_budget_watts > plan.existing.budget_watts
         for plan in plans
     ):
-        stage = Action.CHANGE_RACKS  # the new floors need a raise first
+        stage = Stage.ADD_RACKS  # the new floors need a raise first
     result.changes += (_site_change(step, racks, stage) for step in steps)
 
     # Each circuit with nodes is a power domain of the site.
@@ -309,7 +310,7 @@ def _with_late_discards(context: PowerContext, changes: Iterable[SiteChange]) ->
     if max(counts.values(), default=0) > NODE_DOMAINS_MAX:
         return changes
     return [
-        replace(change, wiring_stage=Action.REMOVE)
+        replace(change, wiring_stage=Stage.REMOVE)
         if change.wiring_step and change.wiring_step.kind is StepKind.DISCARD
         else change
         for change in changes
@@ -351,7 +352,7 @@ def _try_steps(
                 )
 
 
-def _site_change(step: WiringStep, racks: tuple[str, ...], stage: Action) -> SiteChange:
+def _site_change(step: WiringStep, racks: tuple[str, ...], stage: Stage) -> SiteChange:
     return SiteChange(
         action=Action.WIRING,
         domain_id=step.domain_id,
@@ -359,5 +360,5 @@ def _site_change(step: WiringStep, racks: tuple[str, ...], stage: Action) -> Sit
         layout=step.layout,
         racks=racks,
         wiring_step=step,
-        wiring_stage=Action.CREATE_DOMAIN if step.kind is StepKind.CREATE else stage,
+        wiring_stage=Stage.CREATE_DOMAIN if step.kind is StepKind.CREATE else stage,
     )
