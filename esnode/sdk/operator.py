@@ -13,6 +13,7 @@ from esnode.sdk.base.session import Session
 
 if TYPE_CHECKING:
     from esnode.jobs.model.spec import JobSpec
+    from esnode.power.budgets.breakers import Breaker
     from esnode.sdk.agent import Agent
     from esnode.sdk.base.outcome import Outcome
     from esnode.sdk.base.plan import Plan
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
     from esnode.sdk.jobs.drains import DrainPlan
     from esnode.sdk.jobs.job_control import JobPlan, ResumePlan, StopPlan
     from esnode.sdk.jobs.migration import MigrationPlan
-    from esnode.sdk.power.budgets import BudgetChangePlan, BudgetRemovalPlan, FirstBudgetPlan
-    from esnode.sdk.power.domain_growth import DomainGrowthPlan
+    from esnode.sdk.power.budget_set import BudgetSetPlan
+    from esnode.sdk.power.budgets import BudgetRemovalPlan
     from esnode.sdk.power.members import JoinPlan
     from esnode.sdk.power.site import SitePlan
     from esnode.sdk.power.slots import CancellationPlan, LayoutPlan
@@ -109,7 +110,7 @@ class Operator:
     def plan_budget(
         self,
         rack: str,
-        watts: int,
+        watts: int | None = None,
         *,
         peak_watts: int | Literal["breaker"] | None = None,
         if_changed: bool = True,
@@ -117,40 +118,51 @@ class Operator:
         min_nodes: int = 0,
         fallback_watts: int | Literal["none"] | None = None,
         feeds: str | Sequence[str] = (),
-    ) -> "FirstBudgetPlan | BudgetChangePlan":
+        breaker: Mapping[str, float | str] | None = None,
+        banks: str | None = None,
+        cords: int | str | None = None,
+        pdus: int | str | None = None,
+        is_spread: bool = False,
+    ) -> "BudgetSetPlan":
         """Plan a rack's power budget. A first budget gets a slot for each node.
 
         Args:
             rack: a rack, or the full name of another power domain that has a budget.
-            watts: the budget.
+            watts: the budget; default: the continuous rating of `breaker`.
             peak_watts: let the caps total this much, and hold each minute's mean draw within
-                `watts`. ``"breaker"`` is the full rating of the recorded breaker. None removes an
-                earlier peak.
+                `watts`. ``"breaker"`` is the full rating of `breaker`, or else of the recorded
+                breaker. None removes an earlier peak.
             if_changed: plan no step if the budget has this value. `apply` still confirms it.
             keep_cut: never raise a budget that someone else lowered.
             min_nodes: refuse to create a first budget until this many nodes are reporting.
             fallback_watts: the limit while a feed is not known to work. None keeps the present
                 fallback, and ``"none"`` removes it.
             feeds: the IDs of the feeds' meters. Without `fallback_watts`, the budget may exceed the
-                recorded breaker's continuous rating while every feed works.
+                breaker's continuous rating while every feed works.
+            breaker: the breaker to record, with the keys of the site file, such as
+                ``{"amps": 60, "volts": 208, "phases": 3}``. None keeps the recorded one.
+            banks: with `breaker`: a PDU's banks, as ``"6x20A"`` or ``"none"``.
+            cords: with `breaker`: each node's cords. ``"4+2"`` is six, of which two may fail.
+            pdus: with `cords`: the number of equal PDUs, or their names, as ``"a,b"``.
+            is_spread: with a three-phase `breaker`: every node draws equally from all phases.
         """
-        from esnode.sdk.power.breakers import breaker_peak
-        from esnode.sdk.power.budgets import plan_budget
-        from esnode.sdk.power.fallback import with_fallback
+        from esnode.sdk.power.budget_request import BudgetRequest, rate_request, stated_wiring
+        from esnode.sdk.power.budget_set import plan_budget_set
 
-        if peak_watts == "breaker":
-            peak_watts = breaker_peak(self._session, rack, _watts("watts", watts))
-        watts, peak = _budget(watts, peak_watts)
-        plan = plan_budget(
-            self._session,
-            rack,
-            watts,
-            peak_watts=peak,
+        request = BudgetRequest(
+            name=rack,
+            watts=_optional_watts("watts", watts),
+            peak_watts=_peak(peak_watts),
+            fallback_watts=fallback_watts,
+            feeds=feeds,
+            wiring=stated_wiring(
+                _breaker(breaker), banks=banks, cords=cords, pdus=pdus, is_spread=is_spread
+            ),
             if_changed=if_changed,
             keep_cut=keep_cut,
             min_nodes=min_nodes,
         )
-        return with_fallback(self._session, plan, fallback_watts, feeds, (watts, peak), keep_cut)
+        return plan_budget_set(self._session, rate_request(self._session, request))
 
     @translated()
     def predict_slowdown(self, plan: "Plan", *, is_full_load: bool = False) -> float | None:
@@ -173,14 +185,15 @@ class Operator:
         self,
         domain: str,
         racks: str | Sequence[str],
-        watts: int,
+        watts: int | None = None,
         *,
-        peak_watts: int | None = None,
+        peak_watts: int | Literal["breaker"] | None = None,
         if_changed: bool = True,
         keep_cut: bool = False,
         fallback_watts: int | Literal["none"] | None = None,
         feeds: str | Sequence[str] = (),
-    ) -> "FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan":
+        breaker: Mapping[str, float | str] | None = None,
+    ) -> "BudgetSetPlan":
         """Plan a budget that several racks share: a row, a feed or a site.
 
         A new domain gets every slot and static load of the racks, which need budgets of their own.
@@ -189,27 +202,29 @@ class Operator:
         Args:
             domain: ``KIND:NAME``, e.g. ``row:a``.
             racks: the racks. A rack can be in several domains.
-            watts: the budget.
-            peak_watts: as for `plan_budget`, in watts.
+            watts: as for `plan_budget`.
+            peak_watts: as for `plan_budget`, but ``"breaker"`` needs `breaker`.
             if_changed: as for `plan_budget`.
             keep_cut: as for `plan_budget`.
             fallback_watts: as for `plan_budget`.
             feeds: as for `plan_budget`.
+            breaker: as for `plan_budget`.
         """
-        from esnode.sdk.power.domains import plan_domain
-        from esnode.sdk.power.fallback import with_fallback
+        from esnode.sdk.power.budget_request import BudgetRequest, rate_request, stated_wiring
+        from esnode.sdk.power.budget_set import plan_budget_set
 
-        watts, peak = _budget(watts, peak_watts)
-        plan = plan_domain(
-            self._session,
-            domain,
-            _names(racks),
-            watts,
-            peak_watts=peak,
+        request = BudgetRequest(
+            name=domain,
+            racks=_names(racks),
+            watts=_optional_watts("watts", watts),
+            peak_watts=_peak(peak_watts),
+            fallback_watts=fallback_watts,
+            feeds=feeds,
+            wiring=stated_wiring(_breaker(breaker)),
             if_changed=if_changed,
             keep_cut=keep_cut,
         )
-        return with_fallback(self._session, plan, fallback_watts, feeds, (watts, peak), keep_cut)
+        return plan_budget_set(self._session, rate_request(self._session, request))
 
     @translated()
     def plan_site(
@@ -317,7 +332,7 @@ class Operator:
         from esnode.sdk.power.members import plan_join
         from esnode.sdk.power.wired_slots import wired_join
 
-        floor = None if floor_watts is None else _watts("floor_watts", floor_watts)
+        floor = _optional_watts("floor_watts", floor_watts)
         return wired_join(self._session, plan_join(self._session, node, slot, floor, domain))
 
     @translated()
@@ -549,8 +564,22 @@ def _names(names: str | Sequence[str]) -> Sequence[str]:
     return [names] if isinstance(names, str) else names
 
 
-def _budget(watts: int, peak_watts: int | None) -> tuple[int, int | None]:
-    return _watts("watts", watts), None if peak_watts is None else _watts("peak_watts", peak_watts)
+def _breaker(table: Mapping[str, float | str] | None) -> "Breaker | None":
+    from esnode.base.inputs.errors import BadValue
+    from esnode.power.wiring.table import read_breaker_table
+
+    try:
+        return None if table is None else read_breaker_table(table)
+    except BadValue as error:
+        raise InvalidRequest(str(error)) from None
+
+
+def _peak(value: int | Literal["breaker"] | None) -> int | Literal["breaker"] | None:
+    return "breaker" if value == "breaker" else _optional_watts("peak_watts", value)
+
+
+def _optional_watts(name: str, value: object) -> int | None:
+    return None if value is None else _watts(name, value)
 
 
 def _watts(name: str, value: object) -> int:

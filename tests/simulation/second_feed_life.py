@@ -13,6 +13,7 @@ from esnode.agent.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
 from esnode.power.site.file import declared_racks, load_site
+from esnode.sdk import Agent, Operator
 from esnode.sdk.base.session import Session
 from esnode.sdk.power.reconciler import Reconciler
 from simulations.life.cluster import ADMIN
@@ -419,6 +420,34 @@ def commands(folder):
     racks.until(racks.is_healthy)
 
 
+def library(folder):
+    """The library states a breaker, and the rack's circuit follows each change of its feeds."""
+    racks = FedRacks(folder)
+    racks.meter()
+    endpoint = socket_endpoint(racks.life.servers["n1"].folder / SOCKET_NAME)
+    operator = Operator(Agent(endpoint), operator_dir=racks.life.key_folder(ADMIN))
+
+    def apply(plan):
+        assert operator.apply(plan).is_confirmed
+        racks.keyed("n1", "power site export")  # the simulation reads the log only in a command
+
+    def set_budget(watts, **arguments):
+        apply(operator.plan_budget("r01", watts, **arguments))
+        (circuit,) = racks.domains()
+        config = racks.life.config(circuit)
+        return config.budget_watts, config.peak_watts, config.fallback and config.fallback.watts
+
+    breaker = {"amps": 4, "volts": 400, "phases": 3}
+    apply(operator.plan_budget("r01", breaker=breaker, pdus=2, cords="3+3"))
+    # A static load may be on any phase, so the phases now need a budget of their own.
+    operator.apply(operator.plan_slot("r01", "switch", static_watts=30))
+    assert set_budget(2769, peak_watts=3461, feeds=["pdu-a", "pdu-b"]) == (923, 1153, 738)
+    assert set_budget(2214, peak_watts="breaker", fallback_watts="none") == (738, 923, None)
+
+    apply(operator.plan_domain("row:a", ["r01"], breaker=breaker | {"amps": 8}))
+    assert racks.life.config("row:a").budget_watts == 4433
+
+
 def three_feeds(folder):
     """A rack on three feeds tolerates the loss of one."""
     racks = FedRacks(folder)
@@ -594,6 +623,7 @@ SCENARIOS = (
     dead_agent_with_high_caps,
     previews,
     commands,
+    library,
     three_feeds,
     signer,
     busways,

@@ -34,6 +34,7 @@ def test_fallback_follows_the_feeds(scenario):
     "scenario",
     [
         "commands",
+        "library",
         "without_evidence",
         "unlisted_load",
         "absent_agent",

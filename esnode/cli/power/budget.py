@@ -7,7 +7,7 @@ import click
 from esnode.base.inputs.phases import phase_count_text
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.power.changes import TIMEOUT
-from esnode.cli.power.client import with_wait
+from esnode.cli.power.client import watts_or_none, with_wait
 from esnode.cli.shared.durations import seconds_of
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
@@ -16,8 +16,8 @@ from esnode.cli.shared.text import echo
 from esnode.sdk.base.text import budget_text
 
 if TYPE_CHECKING:
-    from esnode.cli.power.budget_set.change import BudgetChange
     from esnode.sdk.operator import Operator
+    from esnode.sdk.power.budget_set import BudgetSetPlan
     from esnode.sdk.power.budgets import BudgetChangePlan
 
 
@@ -166,42 +166,45 @@ def set_(
     esnode power budget set r01 40kW --fallback 32kW --feeds pdu-a,pdu-b
     esnode power budget set row:a 90kW --racks r01,r02
     """
-    from esnode.cli.power.budget_set.change import plan_change
-    from esnode.cli.power.budget_set.preview import Preview
-    from esnode.cli.power.budget_set.request import BudgetRequest, read_wiring
+    from esnode.cli.power.budget_set.options import breaker_option, fallback_option, peak_option
+    from esnode.cli.power.budget_set.preview import Preview, show_rating
+    from esnode.sdk.operator import session_of
+    from esnode.sdk.power.budget_request import BudgetRequest, rate_request, stated_wiring
+    from esnode.sdk.power.budget_set import plan_budget_set
 
-    wiring = read_wiring(
-        watts,
-        (breaker, volts, phases, power_factor, breaker_factor, low_voltage),
-        {"banks": banks, "cords": cords, "pdus": pdus},
-        is_spread=spread,
+    stated_breaker = breaker_option(
+        watts, (breaker, volts, phases, power_factor, breaker_factor, low_voltage)
     )
     request = BudgetRequest(
-        rack=rack,
-        wiring=wiring,
-        watts=watts,
-        peak=peak,
-        fallback=fallback,
-        feeds=feeds,
-        racks=racks,
+        name=rack,
+        wiring=stated_wiring(stated_breaker, banks=banks, cords=cords, pdus=pdus, is_spread=spread),
+        watts=watts_or_none("WATTS", watts),
+        peak_watts=peak_option(peak),
+        fallback_watts=fallback_option(fallback),
+        feeds=feeds or (),
+        racks=None if racks is None else [racks],
         if_changed=if_changed,
         keep_cut=keep_cut,
         min_nodes=min_nodes,
     )
-    setting = request.stated_setting()  # a usage error needs no agent
 
     operator = open_operator(ctx, keys)
     if not dry_run:
         operator.require_permission(rack)
     # The preview goes to stdout only if it is the command's result.
     is_stderr = as_json or not dry_run
-    change = plan_change(operator, request, setting, is_wide=is_wide, is_stderr=is_stderr)
-    if change.is_in_place:
-        _await_present_budget(operator, change, wait, dry_run=dry_run, as_json=as_json)
+    session = session_of(operator)
+    rated = rate_request(session, request)
+    # The rating is printed before the plan is made, because it can explain a refusal.
+    show_rating(session, rated, is_wide=is_wide, is_stderr=is_stderr)
+    plan = plan_budget_set(session, rated)
+    if not plan.steps:
+        _await_present_budget(operator, plan, wait, dry_run=dry_run, as_json=as_json)
         return
 
     question = Preview(
-        change=change,
+        rated=rated,
+        change=plan,
         endpoint=operator.agent.endpoint,
         reads_other_racks=dry_run or not is_sure,  # a cut must not wait for other racks
         is_wide=is_wide,
@@ -209,15 +212,21 @@ def set_(
     ).show()
     if not dry_run:
         confirm(question, is_sure=is_sure)
-        _apply(operator, change, wait, as_json=as_json)
+        apply_plan(
+            operator,
+            plan,
+            as_json=as_json,
+            wait_seconds=seconds_of("--wait", wait),
+            step_seconds=seconds_of("--timeout", TIMEOUT),
+        )
 
 
 def _await_present_budget(
-    operator: "Operator", change: "BudgetChange", wait: str, *, dry_run: bool, as_json: bool
+    operator: "Operator", change: "BudgetSetPlan", wait: str, *, dry_run: bool, as_json: bool
 ) -> None:
     """Say that there is nothing to sign, and wait until the budget holds."""
     plan = cast("BudgetChangePlan", change.budget)
-    for line in change.warnings:
+    for line in change.wiring_warnings:
         note(f"! {line}")
     wait_seconds = seconds_of("--wait", wait)
     text = budget_text(plan.watts, plan.peak_watts)
@@ -226,23 +235,6 @@ def _await_present_budget(
     )
     if not dry_run:
         apply_plan(operator, plan, as_json=as_json, wait_seconds=wait_seconds)
-
-
-def _apply(operator: "Operator", change: "BudgetChange", wait: str, *, as_json: bool) -> None:
-    """Sign the breaker, then the budget, and then the budgets of its circuits."""
-    wait_seconds = seconds_of("--wait", wait)
-    step_seconds = seconds_of("--timeout", TIMEOUT)
-    if change.breaker.steps:
-        apply_plan(operator, change.breaker, as_json=as_json)
-    for plan in (change.budget, change.breaker.circuits):
-        if plan is not None:
-            apply_plan(
-                operator,
-                plan,
-                as_json=as_json,
-                wait_seconds=wait_seconds,
-                step_seconds=step_seconds,
-            )
 
 
 @budget.command()

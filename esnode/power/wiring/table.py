@@ -104,7 +104,8 @@ class StatedWiring:
 
 def read_stated_wiring(values: Mapping[str, object]) -> StatedWiring:
     """Parse and check the wiring in a rack's table, or raise `BadValue`."""
-    return read_cabling(_read_breaker(values["breaker"]) if "breaker" in values else None, values)
+    breaker = read_breaker_table(values["breaker"]) if "breaker" in values else None
+    return read_cabling(breaker, values)
 
 
 def read_cabling(breaker: Breaker | None, values: Mapping[str, object]) -> StatedWiring:
@@ -151,7 +152,7 @@ def _allowing_for_lost_pdu(wiring: Wiring) -> Wiring:
 def read_busway_wiring(values: Mapping[str, object]) -> StatedWiring:
     """Parse the wiring in the table of a domain above racks, or raise `BadValue`."""
     wiring = Wiring(
-        breaker=_read_breaker(values["breaker"]) if "breaker" in values else None,
+        breaker=read_breaker_table(values["breaker"]) if "breaker" in values else None,
         pdus=read_pdus(values["pdus"]) if "pdus" in values else (),
     )
     if wiring.pdus and (wiring.breaker is None or wiring.breaker.phases != 3):
@@ -193,7 +194,8 @@ def read_allowance(values: Mapping[str, object], *, has_breaker: bool) -> Allowa
     return Allowance(budget_watts, peak_watts)
 
 
-def _read_breaker(table: object) -> Breaker:
+def read_breaker_table(table: object) -> Breaker:
+    """Parse the value of a `breaker` key, or raise `BadValue`."""
     if not isinstance(table, Mapping):
         raise BadValue(f"breaker must be a table, such as {_BREAKER_EXAMPLE}")
     texts: dict[str, str] = {}
@@ -277,7 +279,7 @@ def _read_circuit(named: Circuit, value: object) -> Circuit:
     if isinstance(value, Mapping):
         values = normalize_keys(value, _CIRCUIT_KEYS, named.label)
     with errors_prefixed(named.label):
-        breaker = _read_breaker(values["breaker"]) if "breaker" in values else None
+        breaker = read_breaker_table(values["breaker"]) if "breaker" in values else None
         is_phase = named.kind is CircuitKind.PHASE
         if is_phase and breaker is not None and breaker.phases != 1:
             raise BadValue("its own breaker must have phases = 1")

@@ -114,6 +114,17 @@ class Run:
             error.outcome = self._outcome(is_confirmed=False)
             raise
 
+    def execute_part(self, plan: Plan) -> bool:
+        """Apply a plan as a part of this one; return whether its effect was observed.
+
+        The part keeps its own journal, so its steps may have the same names as another part's.
+        """
+        part = Run(self.session, self.timeout_seconds, self.step_timeout_seconds, self.poll_seconds)
+        try:
+            return part.execute(plan).is_confirmed
+        finally:
+            self.records += part.records
+
     def _outcome(self, *, is_confirmed: bool) -> Outcome:
         return Outcome(
             is_confirmed=is_confirmed,

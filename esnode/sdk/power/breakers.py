@@ -4,8 +4,10 @@ Setting a budget can also record a breaker, banks and cords. Removing a budget m
 budgets of its circuits. `esnode.power.wiring` defines the terms.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
 
 from cluster.base.structs import replace
 from cluster.power.declarations import Declaration, encode_declaration
@@ -17,6 +19,7 @@ from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import BadValue
 from esnode.power.budgets.breakers import Breaker
 from esnode.power.budgets.cuts import budgets_before_cuts
+from esnode.power.budgets.order import Stage, fallback_stage, in_order
 from esnode.power.budgets.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import occupied_layout
 from esnode.power.unmet.rack import UnmetCondition
@@ -181,13 +184,10 @@ def wiring_after(session: Session, name: str, stated: StatedWiring) -> tuple[Wir
 class BreakerPlan(Plan):
     """Records a wiring, so that agents can check the budget that follows, and later ones."""
 
-    record: WiringStep | None = None
-    """The step that signs the new wiring; None if the wiring does not change."""
-    circuits: "CircuitsPlan | None" = None
-    """To be applied after the budget."""
+    record: WiringStep
 
     def _execute(self, run: Run) -> bool:
-        apply_steps(run, [self.record] if self.record else [])
+        apply_steps(run, [self.record])
         return False
 
 
@@ -217,14 +217,32 @@ class CircuitsPlan(Plan):
         return all(result.holds for result in results)
 
 
+class WiringPlans(NamedTuple):
+    """What the wiring adds to a budget. A plan is None if it would change nothing."""
+
+    warnings: tuple[str, ...]
+    breaker: BreakerPlan | None = None
+    circuits: CircuitsPlan | None = None
+
+
 def _follow_second_feed(run: Run, circuit: CircuitPlan) -> None:
-    """Sign a circuit's fallback before its budget, or remove it afterwards."""
+    """Sign the budget and the fallback that a circuit's use of the second feed requires."""
     assert circuit.existing is not None
     key = circuit.domain_id
     fallback = circuit.wanted.fallback
-    statement = encode_fallback(key, fallback, Origin.FILE)
-    if fallback not in (None, circuit.existing.fallback):
-        run.append(f"fallback {key}", statement, is_last=False)
+    steps: list[tuple[Stage, Callable[[], None]]] = [
+        (Stage.BUDGET, partial(_sign_circuit_budget, run, circuit))
+    ]
+    if fallback is None or fallback != circuit.existing.fallback:
+        statement = encode_fallback(key, fallback, Origin.FILE)
+        sign_fallback = partial(run.append, f"fallback {key}", statement, is_last=False)
+        steps.append((fallback_stage(fallback), sign_fallback))
+    for sign in in_order(steps):
+        sign()
+
+
+def _sign_circuit_budget(run: Run, circuit: CircuitPlan) -> None:
+    key = circuit.domain_id
     watts, peak_watts = circuit.wanted.budget
     plan = plan_budget(
         run.session, key, watts, peak_watts=peak_watts, if_changed=True, keep_cut=False, min_nodes=0
@@ -238,8 +256,6 @@ def _follow_second_feed(run: Run, circuit: CircuitPlan) -> None:
         run.append_power(
             f"budget {key}", plan.effect.command, fetch_context(run.session), is_last=False
         )
-    if fallback is None:
-        run.append(f"fallback {key}", statement, is_last=False)
 
 
 def _following_circuits(
@@ -259,16 +275,16 @@ def _following_circuits(
 
 
 @translated()
-def plan_breaker(
+def plan_wiring(
     session: Session,
     budget: FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan,
     wiring: Wiring | None,
     *,
     states_feeds: bool = False,
-) -> BreakerPlan:
-    """Plan what `power budget set` adds to a budget: the `wiring_after`, and the warnings.
+) -> WiringPlans:
+    """Plan the record of the `wiring_after` a budget, and the budgets of its circuits.
 
-    If the command `states_feeds` or removes the fallback, the circuits follow that too.
+    If the request `states_feeds` or removes the fallback, the circuits follow that too.
     """
     context = budget.context
     if isinstance(budget, DomainGrowthPlan):
@@ -302,7 +318,7 @@ def plan_breaker(
     changes_feeds = states_feeds and step is not None and not is_circuit_domain(name)
     changes_feeds &= any(one and one.restores_rating for one in (fallback, step and step.before))
     if wiring == Wiring() or (wiring == signed and not (has_new_loads or changes_feeds)):
-        return BreakerPlan(steps=(), warnings=tuple(warnings))
+        return WiringPlans(tuple(warnings))
     require_supported_agents(context.machines)
     racks = {rack_of_slot(slot.name) for slot in layout.slots} - {""}
     planned = Planned(
@@ -329,10 +345,9 @@ def plan_breaker(
         *(one.line for one in steps if one != record),
     )
     circuits = CircuitsPlan(steps=lines, domain_id=domain_id, following=tuple(following))
-    return BreakerPlan(
-        steps=(record.line,) if record else (),
-        warnings=tuple(warnings),
-        record=record,
+    return WiringPlans(
+        tuple(warnings),
+        breaker=BreakerPlan(steps=(record.line,), record=record) if record else None,
         circuits=circuits if lines else None,
     )
 

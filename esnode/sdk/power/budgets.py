@@ -74,7 +74,7 @@ class FirstBudgetPlan(PlanWithFallback):
         genesis = self.effect.genesis
         return genesis.domain_id, Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
 
-    def _execute_budget(self, run: Run) -> bool:
+    def _execute(self, run: Run) -> bool:
         command = self.effect.genesis
         session = run.session
         domain_id = command.domain_id
@@ -103,7 +103,7 @@ class BudgetChangePlan(PlanWithFallback):
     def _domain(self) -> tuple[PowerDomainId, Layout]:
         return self.config.domain_id, self.config.layout
 
-    def _execute_budget(self, run: Run) -> bool:
+    def _execute(self, run: Run) -> bool:
         if self.effect is not None:
             run.append_power("budget", self.effect.command, self.context)
         wanted = Budget(self.watts, self.peak_watts)
@@ -408,7 +408,7 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         documents=documents,
     )
     removed = [config.domain_id]
-    # `_breakers` removes the domain's circuits first.
+    # `plan_removal_with_circuits` removes the domain's circuits first.
     circuits = circuit_configs(domain_argument(config.domain_id), context.domain_configs)
     removed += (circuit.domain_id for circuit in circuits)
     notes = [*notes, *check_release(session, context, removed, documents), *lifted]

@@ -65,7 +65,7 @@ class DomainGrowthPlan(PlanWithFallback):
         )
         return replace(layout, slots=tuple(slots))
 
-    def _execute_budget(self, run: Run) -> bool:
+    def _execute(self, run: Run) -> bool:
         session = run.session
         context = self.context
         domain_id = self.domain_id

@@ -1,9 +1,6 @@
-"""Adds a fallback to the plan of a budget.
+"""Plans the fallback that accompanies a budget: the limit while a feed is not known to work.
 
 Meters on the feeds show whether they work.
-
-A new fallback is signed before its budget, and an old one is removed after the budget has changed.
-So no node ever applies the higher budget without the fallback that protects it.
 """
 
 from abc import abstractmethod
@@ -51,13 +48,37 @@ class FallbackStep(NamedTuple):
             return f"keep the fallback of {self.domain_id} at {self.after}"
         return f"set the fallback of {self.domain_id} to {self.after}"
 
+    def confirm(self, run: Run) -> None:
+        """Wait until the nodes report the fallback, if it is new."""
+        if self.after is not None and self.after != self.before:
+            run.wait_for(
+                FallbackGoal(self.domain_id, self.after.watts),
+                failure="the fallback is signed, but not confirmed ({}); see `esnode power status "
+                f"{domain_argument(self.domain_id)}`",
+            )
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class FallbackPlan(Plan):
+    """Signs a new fallback, or the removal of one."""
+
+    step: FallbackStep
+    is_last: bool
+    """Whether this record is the command's result, because the budget does not change."""
+
+    def _execute(self, run: Run) -> bool:
+        statement = encode_fallback(self.step.domain_id, self.step.after)
+        run.append("fallback", statement, is_last=self.is_last)
+        return False
+
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
 class PlanWithFallback(Plan):
-    """A plan for a budget, which may also change the domain's fallback."""
+    """A plan for a budget, which knows the fallback that will protect that budget."""
 
     context: PowerContext
     fallback: FallbackStep | None = None
+    """A `FallbackPlan` signs it, at its own place in the order."""
 
     @abstractmethod
     def _domain(self) -> tuple[PowerDomainId, Layout]:
@@ -68,29 +89,6 @@ class PlanWithFallback(Plan):
         domain_id, layout = self._domain()
         config = self.context.domain_configs.get(domain_id)
         return occupied_layout(config, layout) if config else layout
-
-    @abstractmethod
-    def _execute_budget(self, run: Run) -> bool:
-        """Carry out the other steps; return whether their effect was observed."""
-
-    def _execute(self, run: Run) -> bool:
-        step = self.fallback
-        if step is None or step.before == step.after:
-            return self._execute_budget(run)
-        statement = encode_fallback(step.domain_id, step.after)
-        is_only = len(self.steps) == 1
-        if step.after is None:
-            holds = self._execute_budget(run)
-            run.append("fallback", statement, is_last=is_only)
-            return holds
-        run.append("fallback", statement, is_last=is_only)
-        holds = self._execute_budget(run)
-        run.wait_for(
-            FallbackGoal(step.domain_id, step.after.watts),
-            failure="the fallback is signed, but not confirmed ({}); see `esnode power status "
-            f"{domain_argument(step.domain_id)}`",
-        )
-        return holds
 
 
 _Plan = TypeVar("_Plan", bound=PlanWithFallback)
@@ -156,11 +154,7 @@ def with_fallback(
     if after and after.watts < limit_watts:
         notes.append(absence_note(after, limit_watts, occupied, maxima_of(context.machines)))
     step = FallbackStep(domain_id, before, after, notes, occupied)
-    own_steps = () if before == after else (str(step),)
-
-    # Set a fallback before the budget changes, and remove one afterwards.
-    steps = (*own_steps, *plan.steps) if after else (*plan.steps, *own_steps)
-    return replace(plan, fallback=step, steps=steps, warnings=(*plan.warnings, *notes))
+    return replace(plan, fallback=step, warnings=(*plan.warnings, *notes))
 
 
 def not_raised(wanted: Fallback, present: Fallback | None) -> Fallback:

@@ -41,6 +41,7 @@ from esnode.sdk.forecast.scenario import (
     setting_of,
 )
 from esnode.sdk.forecast.strict_budget import excess_notice, may_exceed_budget
+from esnode.sdk.power.budget_set import BudgetSetPlan
 from esnode.sdk.power.budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
 from esnode.sdk.power.unmet import planned_conditions, preview_lines, slot_floors
 from esnode.sdk.previews.advice import compute_bound_note, peak_advice, site_limit_warnings
@@ -88,9 +89,10 @@ def preview_budget_slowdown(
 
 def predict_slowdown(socket: AgentEndpoint, plan: Plan, *, is_full_load: bool) -> float | None:
     """Return the largest slowdown that a budget's preview shows for a load; None if unknown."""
-    if not isinstance(plan, FirstBudgetPlan | BudgetChangePlan):
+    planned = plan.budget if isinstance(plan, BudgetSetPlan) else None
+    if not isinstance(planned, FirstBudgetPlan | BudgetChangePlan):
         raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
-    preview = preview_budget_slowdown(socket, plan, reads_other_racks=True, is_brief=True)
+    preview = preview_budget_slowdown(socket, planned, reads_other_racks=True, is_brief=True)
     if not preview.loads:
         return None
     present, full = preview.loads

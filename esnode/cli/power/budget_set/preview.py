@@ -2,8 +2,7 @@
 
 from dataclasses import dataclass
 
-from cluster.power.domain_ids import domain_argument
-from esnode.cli.power.budget_set.change import BudgetChange
+from cluster.power.domain_ids import domain_argument, domain_id_of
 from esnode.cli.power.previews import (
     preview_budget,
     preview_first_budget,
@@ -13,18 +12,39 @@ from esnode.cli.power.previews import (
 from esnode.cli.shared.options import note
 from esnode.cli.shared.text import echo, fitted
 from esnode.client import AgentEndpoint
+from esnode.power.wiring.coverage import rack_arithmetic, rating_summary, unused_banks_note
+from esnode.sdk.base.context import fetch_context
+from esnode.sdk.base.session import Session
 from esnode.sdk.base.text import budget_text
+from esnode.sdk.power.budget_request import RatedRequest
+from esnode.sdk.power.budget_set import BudgetSetPlan
 from esnode.sdk.power.budgets import BudgetChangePlan, FirstBudgetPlan
 from esnode.sdk.power.domain_growth import DomainGrowthPlan
 from esnode.sdk.previews.slowdown import preview_budget_slowdown, preview_fallback_slowdown
 from esnode.views.text.slowdown import fallback_slowdown_text, slowdown_text
 
 
+def show_rating(session: Session, rated: RatedRequest, *, is_wide: bool, is_stderr: bool) -> None:
+    """Print what a stated breaker carries. For a first budget, a summary is enough."""
+    if rated.wiring is None:
+        return
+    wiring = rated.wiring.rated
+    context = fetch_context(session)
+    domain_id = domain_id_of(context.domain_name(rated.request.name))
+    if is_wide or domain_id in context.all_domain_configs:
+        echo(f"{rack_arithmetic(wiring)}\n", err=is_stderr)
+    else:
+        echo(fitted(rating_summary(wiring, rated.wiring.rating), indent=2) + "\n", err=is_stderr)
+    if advice := unused_banks_note(wiring):
+        note(advice)
+
+
 @dataclass(frozen=True, kw_only=True)
 class Preview:
     """The preview of one change. Each part is printed as soon as its nodes have been read."""
 
-    change: BudgetChange
+    rated: RatedRequest
+    change: BudgetSetPlan
     endpoint: AgentEndpoint
     reads_other_racks: bool
     is_wide: bool
@@ -36,38 +56,43 @@ class Preview:
         if isinstance(plan, FirstBudgetPlan):
             question = self._show_first_budget(plan)
         elif isinstance(plan, DomainGrowthPlan):
-            self._print(*self.change.breaker.steps, str(plan))
-            question = f"Extend {plan.domain_id}?"
+            question = self._show_growth(plan)
         elif plan.effect is None:
             question = self._show_same_budget(plan)
         else:
             question = self._show_new_budget(plan)
         self._show_fallback()
-        if circuits := self.change.breaker.circuits:
+        if circuits := self.change.circuits:
             self._print("", *circuits.steps)
-        for line in self.change.warnings:
+        for line in self.change.wiring_warnings:
             self._print(fitted(f"! {line}", indent=2))
         return question
 
     def _show_first_budget(self, plan: FirstBudgetPlan) -> str:
-        name = domain_argument(self.change.request.rack)
-        is_rack = self.change.request.racks is None
+        name = domain_argument(self.rated.request.name)
+        is_rack = self.rated.request.racks is None
         slowdown = self._slowdown(plan, is_brief=not self.is_wide)
         describe = preview_first_budget if self.is_wide else summarize_first_budget
         self._print(describe(plan.effect, slowdown, plan.peak_watts))
         command = f"esnode power slot add {name if is_rack else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
         subject = f"rack {name}" if is_rack else name
-        text = budget_text(self.change.watts, plan.peak_watts)
+        text = budget_text(self.rated.watts, plan.peak_watts)
         return f"Create a budget of {text} for {subject}?"
+
+    def _show_growth(self, plan: DomainGrowthPlan) -> str:
+        parts = (part for part in self.change.parts if part is not self.change.circuits)
+        steps = (line for part in parts for line in part.steps)
+        self._print(*steps, *(f"! {line}" for line in plan.warnings))
+        return f"Extend {plan.domain_id}?"
 
     def _show_same_budget(self, plan: BudgetChangePlan) -> str:
         domain_id = plan.config.domain_id
-        if plan.steps:
+        if plan.fallback and plan.fallback.after != plan.fallback.before:
             return f"Change the fallback of {domain_id}?"
-        if not self.change.breaker.steps:
+        if not self.change.breaker_steps:
             return f"Change the circuits of {domain_id}?"
-        self._print(*self.change.breaker.steps)
+        self._print(*self.change.breaker_steps)
         return f"Record the breaker of {domain_id}?"
 
     def _show_new_budget(self, plan: BudgetChangePlan) -> str:

@@ -345,3 +345,58 @@ def test_loading_the_commands_imports_neither_the_http_client_nor_cryptography()
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
 
     assert (done.stdout, done.stderr) == ("set()\n", "")
+
+
+BREAKER = {"amps": 60, "volts": 208, "phases": 3}
+
+
+def signed_kinds(server, count):
+    return [signed.record.statement.kind for signed in server.log().records[-count:]]
+
+
+def test_breaker_is_signed_before_the_budget_that_it_rates(operator, server):
+    plan = operator.plan_budget("r01", breaker=BREAKER, is_spread=True)
+    assert server.orders == []
+
+    outcome = operator.apply(plan, timeout_seconds=0)
+
+    assert len(plan.steps) == len(outcome.records) == 2
+    assert signed_kinds(server, 2) == ["power-wiring", "power-budget"]
+    assert domain_config_of(server).budget_watts == 17_292
+    assert operator.plan_budget("r01", breaker=BREAKER, is_spread=True).steps == ()
+
+
+def test_plan_with_a_breaker_signs_nothing_twice_after_a_timeout(operator, server):
+    plan = operator.plan_budget("r01", 15_000, breaker=BREAKER)
+    with pytest.raises(TimedOut) as raised:
+        operator.apply(plan, **SHORT)
+
+    assert len(raised.value.outcome.records) == 2
+    assert operator.apply(plan, timeout_seconds=0).records == ()
+
+
+def test_plan_warns_of_a_phase_that_the_breaker_leaves_unprotected(operator):
+    plan = operator.plan_budget("r01", breaker=BREAKER)
+
+    assert "one phase carries 5,764 W" in " ".join(plan.warnings)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "text"),
+    [
+        ({}, "needs watts, a breaker, or both"),
+        ({"watts": 17_300, "breaker": BREAKER}, "above the breaker's continuous rating"),
+        ({"breaker": BREAKER, "peak_watts": 22_000}, "above the breaker's rating"),
+        ({"breaker": {"amps": 60}}, "breaker needs volts and phases"),
+        ({"breaker": "60A"}, "breaker must be a table"),
+        ({"breaker": BREAKER | {"amps": -1}}, "breaker.amps"),
+        ({"watts": 9000, "cords": 6}, "--cords needs --breaker"),
+        ({"breaker": BREAKER, "pdus": 2}, "--pdus needs --cords"),
+        ({"breaker": BREAKER, "cords": 6, "is_spread": True}, "either --spread or --cords"),
+        ({"breaker": BREAKER, "banks": "many"}, "banks"),
+        ({"breaker": BREAKER, "feeds": ["a", "b"]}, "needs the higher budget"),
+    ],
+)
+def test_invalid_breaker_arguments_are_refused(operator, arguments, text):
+    with pytest.raises(InvalidRequest, match=text):
+        operator.plan_budget("r01", **arguments)
