@@ -9,7 +9,8 @@ Terms:
   lists its breaker, its circuits and the loads on each.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,12 +19,14 @@ from cluster.base.structs import replace
 from cluster.identity.operator_records import read_signed_record
 from cluster.power.domain_ids import is_rack_domain
 from cluster.power.ledger.commands import ChangePrepared, GenesisCommand, PowerCommand
-from cluster.power.ledger.fallback import encode_fallback
+from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.ledger.fallback import Fallback, encode_fallback
 from cluster.power.ledger.layout import Layout
 from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
 from esnode.power.budgets.declared import DeclaredRack
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import find_domain, read_domains
+from esnode.power.budgets.order import Stage, fallback_stage, in_order
 from esnode.power.budgets.reserved_slots import next_slot_command, plan_first_budget
 from esnode.power.budgets.unsupported_agents import require_supported_agents
 from esnode.power.site.changes import Budget, budget_of, new_floors, occupied_layout
@@ -54,10 +57,10 @@ _DOMAIN_SECONDS = 60.0
 class Reconciler:
     """Signs one record at a time, and reports each rack's state when it changes.
 
-    Each `step` compares the log with the declarations. For each rack, `_next_command` finds the
-    first missing record: the first budget, a new budget or a slot change. Only when no rack needs
-    one are the domains above racks applied, and after those the floors, because both may have to
-    wait for nodes.
+    Each `step` compares the log with the declarations. For each rack, `_next_records` finds a new
+    fallback, and the first missing command: the first budget, a new budget or a slot change. Only
+    when no rack needs a command are the domains above racks applied, and after those the floors,
+    because both may have to wait for nodes.
     """
 
     def __init__(
@@ -111,20 +114,17 @@ class Reconciler:
         for rack in self._racks:
             problems: list[str] = []
             try:
-                command = self._next_command(context, rack, problems)
+                fallback, command = self._next_records(context, rack, problems)
             except PowerCommandError as error:
-                command = None
+                fallback, command = None, None
                 problems += error.lines
+            self._sign(context, rack, fallback, command)
             if command is None:
                 if floor := _next_floor(context, rack, problems):
                     floors[rack.rack] = floor, problems
                 else:
                     self._report(rack.rack, "; ".join(problems) or "as declared")
                 continue
-            if isinstance(command, GenesisCommand) and self._has_wiring(rack):
-                # The wiring follows in a later round, whose plan ends the change.
-                sign_intent(Run(self._session, 0), [rack.rack], is_open=True)
-            Run(self._session, 0).append_power("record", command, context)
             self._reported.pop(rack.rack, None)
             context = fetch_context(self._session)
             is_signed = True
@@ -133,6 +133,27 @@ class Reconciler:
             or self._step_domains(context)
             or any(self._set_floor(rack, *change) for rack, change in floors.items())
         )
+
+    def _sign(
+        self,
+        context: PowerContext,
+        rack: DeclaredRack,
+        fallback: Fallback | None,
+        command: PowerCommand | None,
+    ) -> None:
+        """Sign a rack's new fallback and its next command, if it has them."""
+        run = Run(self._session, 0)
+        steps: list[tuple[Stage, Callable[[], None]]] = []
+        if command is not None:
+            steps.append((Stage.BUDGET, partial(run.append_power, "record", command, context)))
+        if fallback is not None:
+            statement = encode_fallback(rack.domain_id, fallback)
+            steps.append((fallback_stage(fallback), partial(run.append, "fallback", statement)))
+        if isinstance(command, GenesisCommand) and self._has_wiring(rack):
+            # The wiring follows in a later round, whose plan ends the change.
+            steps.append((Stage.ANNOUNCE, partial(sign_intent, run, [rack.rack], is_open=True)))
+        for sign in in_order(steps):
+            sign()
 
     def _has_wiring(self, rack: DeclaredRack) -> bool:
         return self._site is not None and self._site[rack.domain_id].wiring != StatedWiring()
@@ -186,14 +207,12 @@ class Reconciler:
             self._report("domains", str(error))
         return bool(run.records)
 
-    def _next_command(
+    def _next_records(
         self, context: PowerContext, rack: DeclaredRack, problems: list[str]
-    ) -> PowerCommand | None:
-        """Return the next record that a rack needs; None if it needs none.
+    ) -> tuple[Fallback | None, PowerCommand | None]:
+        """Return a rack's new fallback and its next command; each is None if none is needed.
 
-        The order is the first budget, a change of the budget, and then the slots. As a side effect,
-        the rack's fallback is signed first. A problem that does not stop the other steps is
-        appended to `problems`.
+        A problem that stops only one of them is appended to `problems`.
         """
         keys = self._session.keys.operator_keys
         if keys is not None and not keys.operator.permissions.covers([rack.rack]):
@@ -206,14 +225,24 @@ class Reconciler:
             require_supported_agents(context.machines)
             genesis = self._first_budget(context, rack)
             layout = Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
-            self._sign_fallback(context, rack, layout)
-            return genesis
+            return self._new_fallback(context, rack, layout), genesis
+        fallback = None
         try:
-            self._sign_fallback(context, rack, config.layout)
+            fallback = self._new_fallback(context, rack, config.layout)
         except PowerCommandError as error:  # a raise waits for its fallback; a cut does not
             problems += error.lines
             watts, peak = Budget(rack.budget_watts, rack.peak_watts).at_most(budget_of(config))
             rack = replace(rack, budget_watts=watts, peak_watts=peak)
+        try:
+            return fallback, self._next_command(context, rack, config, problems)
+        except PowerCommandError as error:
+            problems += error.lines
+            return fallback, None
+
+    def _next_command(
+        self, context: PowerContext, rack: DeclaredRack, config: DomainConfig, problems: list[str]
+    ) -> PowerCommand | None:
+        """Return a change of an existing budget or, if it needs none, of its slots."""
         holders = (node for node in context.machines if node.node_id in config.holders)
         power = read_first_power(self._session.endpoint, holders)
         try:
@@ -246,18 +275,21 @@ class Reconciler:
             compare_bounds(self._session, context, planned)
         return command
 
-    def _sign_fallback(self, context: PowerContext, rack: DeclaredRack, layout: Layout) -> None:
+    def _new_fallback(
+        self, context: PowerContext, rack: DeclaredRack, layout: Layout
+    ) -> Fallback | None:
+        """Return the fallback to sign, or None. The reconciler never raises or removes one."""
         session = self._session
         key = rack.domain_id
         config = context.all_domain_configs.get(key)
         present = config.fallback if config else None
         if rack.fallback is None or (wanted := not_raised(rack.fallback, present)) == present:
-            return
+            return None
         compare_bounds(session, context, Planned(domain_id=key, layout=layout, fallback=wanted))
         limit_watts = rack.peak_watts or rack.budget_watts
         for line in check_feeds(session, context, key, [rack.rack], wanted, limit_watts):
             session.note(f"{rack.rack}: {line}")
-        Run(session, 0).append("fallback", encode_fallback(key, wanted))
+        return wanted
 
     def _first_budget(self, context: PowerContext, rack: DeclaredRack) -> GenesisCommand:
         """Return a rack's first budget record, or raise `PowerCommandError` while it must wait.
