@@ -3,28 +3,21 @@
 import json
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 import click
 
-from esnode.base.text import UNKNOWN, duration, number
-from esnode.base.times import utc_text
+from esnode.base.text import UNKNOWN, number
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import with_since
-from esnode.cli.shared.text import echo, fitted
+from esnode.cli.shared.text import echo, fitted, terminal_width
 from esnode.jobs.model.references import refers_to
 from esnode.model.documents.aiops import AiopsResults, NodeIncident, NodeRisk
-from esnode.model.routes.node import AIOPS
 from esnode.sdk.base.errors import parsing_response
-from esnode.views.text.events import cause_text
+from esnode.sdk.insights import fetch_results
+from esnode.views.text.incidents import format_incident
 from esnode.views.text.text import sanitize_document, table
-
-if TYPE_CHECKING:
-    from esnode.client import AgentEndpoint
-
-TIMEOUT_SECONDS = 30.0
 
 _with_cluster = click.option("--cluster", "is_cluster", is_flag=True, help="Query every node.")
 _with_json = click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.aiops/1).")
@@ -69,7 +62,12 @@ def rca(
         ]
         output = _without(document, "risk_assessments") | {"rca_events": incidents}
         nothing = "No matching slowdowns." if job or since else "No slowdowns detected."
-        text = "\n\n".join(map(format_incident, reversed(incidents))) or nothing
+        text = (
+            "\n\n".join(
+                format_incident(incident, terminal_width()) for incident in reversed(incidents)
+            )
+            or nothing
+        )
         _finish(ctx, document, output, text, as_json=as_json)
 
 
@@ -101,38 +99,9 @@ def risk(ctx: click.Context, *, is_cluster: bool, as_json: bool) -> None:
         )
 
 
-def fetch_results(endpoint: "AgentEndpoint", *, is_cluster: bool = False) -> AiopsResults:
-    """Fetch the incidents and risk scores of a node or its cluster."""
-    from esnode.client.routes import fetch
-
-    query = {"scope": "cluster" if is_cluster else None}
-    return fetch(endpoint, AIOPS, query=query, timeout_seconds=TIMEOUT_SECONDS)
-
-
 def _lasted_until(incident: NodeIncident, since: float | None) -> bool:
     """Whether an incident is ongoing, or ended at or after a Unix time."""
     return since is None or incident["ended_ms"] is None or incident["ended_ms"] >= since * 1000
-
-
-def format_incident(incident: NodeIncident) -> str:
-    """Format an incident with its ranked causes."""
-    incident = sanitize_document(incident)
-    start_ms = incident["timestamp_ms"]
-    end_ms = incident["ended_ms"]
-    state = "ongoing" if end_ms is None else f"lasted {duration((end_ms - start_ms) / 1000)}"
-    gpus = ",".join(map(str, incident["gpu_indices"] or incident["gpus"]))
-    job = f"  {incident['jobs'][0]}" if incident["jobs"] else ""
-    lines = [
-        f"{utc_text(start_ms / 1000)}  {incident['node']}  GPU {gpus}{job}  ({state})",
-        f"  Symptom: {incident['symptom']}",
-    ]
-    for index, cause in enumerate(incident["causes"], 1):
-        lines.append(
-            f"  {index}. {cause_text(cause['cause'])} ({cause['confidence']:.2f}): "
-            f"{cause['evidence']}"
-        )
-        lines.append(f"     Next: {cause['next_step']}")
-    return fitted("\n".join(lines), indent=5)
 
 
 def _format_risk(gpus: list[NodeRisk]) -> str:

@@ -17,7 +17,7 @@ from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import folder_of_agent
 from esnode.cli.shared.since import is_since, with_since
 from esnode.cli.shared.text import echo
-from esnode.views.text.text import one_line
+from esnode.views.text.decisions import format_entry
 
 if TYPE_CHECKING:
     from esnode.control.audit import AuditEntry
@@ -155,43 +155,6 @@ def exit_if_unreadable(folder: Path) -> Iterator[None]:
         fail(f"{folder}: may be read by the agent's user and root only", code=EXIT_NOT_ALLOWED)
     except OSError as error:
         fail(f"{folder}: cannot be read: {error.strerror}", code=EXIT_DEGRADED)
-
-
-def format_entry(entry: "AuditEntry", *, as_json: bool = False) -> str:
-    """Format an audit entry as text or JSON."""
-    if as_json:
-        return json.dumps(dict(entry.fields))
-    words = [entry.text("at"), entry.text("phase"), entry.text("id")]
-    match entry.text("phase"):
-        case "before" | "would":
-            words += [f"{entry.text('feature')}: {entry.text('action')}: {entry.text('target')}"]
-            words += [entry.text("expects") and f"so that {entry.text('expects')}"]
-            words += [f"because {evidence_line(entry)}"]
-            words += [f"by rule {entry.text('rule')}"]
-        case "after":
-            words += [f"{entry.text('feature')}: {entry.text('result')}: {entry.text('target')}"]
-            words += [entry.text("read_back"), entry.text("effect")]
-        case _:
-            words.append(entry.text("line"))
-    return one_line("  ".join(word for word in words if word))
-
-
-def evidence_line(entry: "AuditEntry") -> str:
-    """Format the evidence of an audit entry."""
-    evidence = entry.fields.get("evidence")
-    facts = evidence if isinstance(evidence, list) else []
-    lines = []
-    for fact in facts:
-        if not isinstance(fact, dict):
-            continue
-        value = "unknown"
-        if fact.get("value") is not None:
-            value = f"{fact['value']} {fact.get('unit', '')}"
-        source = fact.get("source", "?")
-        # The target is already named on this line.
-        source_note = "" if source == entry.text("target") else f" ({source})"
-        lines.append(f"{fact.get('what', '?')} {value.strip()}{source_note}")
-    return ", ".join(lines) or "no evidence was recorded"
 
 
 def _entries(folder: Path, what: str | None, since: float | None) -> "Iterator[AuditEntry]":

@@ -21,7 +21,6 @@ from esnode.cli.shared.options import with_socket as with_socket_option
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted
 from esnode.model.documents.control import (
-    ControlDecision,
     ControlPause,
     ControlStatus,
     ThermalLimit,
@@ -32,6 +31,7 @@ from esnode.model.routes.control import (
     RESUME_CONTROL,
     UNDO_CONTROL,
 )
+from esnode.views.text.decisions import evidence_text, verdict_line
 from esnode.views.text.gpu_names import named_gpus
 from esnode.views.text.text import sanitize_document
 
@@ -172,22 +172,6 @@ def undo(ctx: click.Context, lease: str | None, socket_path: str | None, *, is_a
     order = {} if lease is None else {"lease": lease}
     fetch(control_endpoint(ctx, socket_path), UNDO_CONTROL, body=order)
     echo("reverted")
-
-
-def verdict_line(decision: ControlDecision) -> str:
-    """Format the guardrails' verdict on a proposed action."""
-    match decision["word"]:
-        case "would":
-            return f"dry run, no action taken (control_{decision['feature']} is in observe mode)"
-        case "do":
-            return f"executed ({decision['ticket']})"
-        case word:
-            return f"{word}: {decision['line']}"
-
-
-def evidence_text(decision: ControlDecision) -> str:
-    """Format the evidence of a decision, omitting sources that equal its target."""
-    return ", ".join(decision["evidence"]).replace(f"({decision['target']}, ", "(")
 
 
 def _fetch(ctx: click.Context, socket_path: str | None) -> ControlStatus:

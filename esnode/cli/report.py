@@ -14,8 +14,8 @@ from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, fitted, progress_line
 from esnode.model.documents.report import UsageReport
-from esnode.model.routes.control import REPORT
 from esnode.sdk.base.errors import parsing_response
+from esnode.sdk.insights import fetch_report
 from esnode.views.text.text import one_line, table
 from esnode.views.text.usage import (
     amount_text,
@@ -28,13 +28,10 @@ from esnode.views.text.usage import (
 
 if TYPE_CHECKING:
     from esnode.cli.report_racks import ReportRacks
-    from esnode.client import AgentEndpoint
     from esnode.insights.accounting.report import Report
     from esnode.views.text.html_page import Page
 
 
-_TIMEOUT_SECONDS = 340.0
-"""The agent asks every node, and takes up to 295 s for 10,000."""
 _BARS_MAX = 12
 _ESTIMATES = "SLOWDOWN, SAVED KWH and GAINED H are estimated from a speed curve, unless marked *."
 _CSV_COLUMNS = (
@@ -138,13 +135,6 @@ def report(
         note(f"warning: {one_line(warning)}")
     if warnings:
         ctx.exit(EXIT_DEGRADED)
-
-
-def fetch_report(endpoint: "AgentEndpoint", **query: str | float) -> UsageReport:
-    """Fetch the report of all nodes."""
-    from esnode.client.routes import fetch
-
-    return fetch(endpoint, REPORT, query=query, timeout_seconds=_TIMEOUT_SECONDS)
 
 
 def _page(document: "Report", racks: "ReportRacks") -> "Page":

@@ -7,13 +7,14 @@ import click
 
 from esnode.base.text import UNKNOWN
 from esnode.cli.jobs.cluster_jobs import job_table
-from esnode.cli.jobs.scheduler_jobs import fetch_scheduler, migration_table
+from esnode.cli.jobs.scheduler_jobs import migration_table
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import exits_on_error, query_endpoint
 from esnode.cli.shared.text import echo, fitted
 from esnode.model.documents.migrations import SchedulerStatus
 from esnode.model.job_states import Phase
 from esnode.sdk.base.errors import parsing_response
+from esnode.sdk.jobs.scheduler_runs import fetch_scheduler
 from esnode.views.text.text import labelled
 
 

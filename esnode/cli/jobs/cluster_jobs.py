@@ -12,8 +12,6 @@ from esnode.views.text.queue import position_text, queue_columns, time_left_colu
 from esnode.views.text.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import one_line, table
 
-TIMEOUT_SECONDS = 15.0
-"""The agent waits 5 s for its peers, and another request may be ahead of this one."""
 NODE_COLUMN = 2
 _WAITING_SHOWN = 15
 

@@ -25,7 +25,6 @@ from esnode.model.documents.jobs import (
     GpuModelSpeed,
     JobDocument,
     JobExplanation,
-    JobPowerCap,
     ShownJob,
 )
 from esnode.model.documents.migrations import MigrationOptions
@@ -35,7 +34,9 @@ from esnode.model.routes.jobs import EXPLAIN_JOB
 from esnode.model.routes.migration import MIGRATION_OPTIONS
 from esnode.sdk.jobs.job_search import whereabouts
 from esnode.sdk.jobs.jobs import fetch_trace
+from esnode.views.text.decisions import verdict_line
 from esnode.views.text.gpu_names import named_gpus
+from esnode.views.text.job_causes import power_cap_line
 from esnode.views.text.jobs import job_state
 from esnode.views.text.text import one_line, sanitize_document, table
 from esnode.views.text.training import figure
@@ -118,30 +119,6 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
         *decision_lines,
     ):
         echo(line)
-
-
-def power_cap_line(cap: JobPowerCap) -> str:
-    """Describe the power shortfall of a job's node."""
-    domain = cap.get("domain")
-    bound = "peak" if cap.get("is_peak_binding") else "budget"
-    budget = f"the {bound} of {domain}" if domain else f"the rack {bound}"
-    budget = one_line(cap.get("limit") or budget)
-    if throttle := cap.get("throttle_watts"):
-        throttle_name = (
-            f"the emergency throttle of {domain}" if domain else "the rack's emergency throttle"
-        )
-        other_watts = cap["missing_watts"] - throttle
-        rest = f" The other {other_watts:,} W are withheld by {budget}." if other_watts > 0 else ""
-        return (
-            f"Power-capped by {throttle_name}, which withholds {throttle:,} W: the "
-            f"node's cap is {cap['cap_watts']:,} W, its demand {cap['demand_watts']:,} W "
-            f"({cap['missing_watts']:,} W short). The throttle ends by itself after the overload; "
-            f"`esnode cluster alerts` names the cause.{rest}"
-        )
-    return (
-        f"Power-capped by {budget}: the node's cap is {cap['cap_watts']:,} W, its demand "
-        f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."
-    )
 
 
 def _explained(endpoint: "AgentEndpoint", document: JobDocument) -> JobExplanation:
@@ -289,7 +266,6 @@ def _gpus(explained: JobExplanation) -> list[str]:
 
 
 def _decision_line(decision: ControlDecision, job: str) -> str:
-    from esnode.cli.control import verdict_line
 
     to_whom = "" if decision["target"] == f"job {job}" else f": {decision['target']}"
     return (

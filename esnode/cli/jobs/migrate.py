@@ -20,7 +20,7 @@ from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.base.text import UNKNOWN, duration, size
 from esnode.cli.jobs.placement_table import options_text
 from esnode.cli.jobs.routing import job_operator, locate_job, with_routing
-from esnode.cli.jobs.scheduler_jobs import find_runs, migrate_run, migration_table
+from esnode.cli.jobs.scheduler_jobs import migrate_run, migration_table
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
@@ -37,6 +37,7 @@ from esnode.model.job_states import ReplacementStage
 from esnode.model.routes.migration import MIGRATIONS
 from esnode.sdk.base.progress import Progress
 from esnode.sdk.jobs.job_search import LocatedJob
+from esnode.sdk.jobs.scheduler_runs import find_runs
 from esnode.views.text.text import table
 
 if TYPE_CHECKING:

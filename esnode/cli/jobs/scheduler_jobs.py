@@ -1,86 +1,34 @@
-"""Finds, explains and migrates Slurm jobs and pods, for the commands that also take esnode jobs.
+"""Migrates Slurm jobs and pods, for the commands that also take esnode jobs.
 
 Such a job is known from the cluster's job listing, which has one row for each node on which the job
 runs or ran. That row is called a *run* here.
 """
 
 import json
-import re
 import time
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 import click
 
-from esnode.base.text import UNKNOWN, duration
+from esnode.base.text import UNKNOWN
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.forwarding import endpoint_for_node
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.text import echo, fitted
 from esnode.model.documents.jobs import ListedJobRow
-from esnode.model.documents.migrations import SchedulerMigration, SchedulerStatus
+from esnode.model.documents.migrations import SchedulerMigration
 from esnode.model.job_states import Phase
 from esnode.model.routes.cluster import CLUSTER_STATUS
-from esnode.model.routes.jobs import CLUSTER_JOBS
-from esnode.model.routes.migration import MIGRATE_SCHEDULER_JOB, SCHEDULER
-from esnode.model.routes.route import Query, Route
-from esnode.views.text.efficiency import joules_text
+from esnode.model.routes.migration import MIGRATE_SCHEDULER_JOB
+from esnode.sdk.jobs.scheduler_runs import TIMEOUT_SECONDS, fetch_optional, fetch_scheduler
 from esnode.views.text.text import table
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
-PATH = "/v1/scheduler"
-TIMEOUT_SECONDS = 60.0
 POLL_SECONDS = 0.5
-_Document = TypeVar("_Document")
 _MIGRATION_HEADER = ("JOB", "MIGRATION BEGAN", "CAUSE", "STEP", "DETAIL")
-_JOB_ID = re.compile(r"\d+([_+]\d+)?|[a-z0-9-]+/[a-z0-9.-]+")
-"""Matches a Slurm job ID (123, 123_4, 123+0) or a pod (NAMESPACE/POD)."""
-
-
-def _fetch(
-    endpoint: "AgentEndpoint", route: Route[_Document], query: Query | None = None
-) -> _Document | None:
-    from esnode.client import AgentRefused
-    from esnode.client.routes import fetch
-
-    try:
-        return fetch(endpoint, route, query=query, timeout_seconds=TIMEOUT_SECONDS)
-    except AgentRefused as refused:
-        if refused.status == 404 or refused.code == "no-cluster":
-            return None
-        raise
-
-
-def fetch_scheduler(endpoint: "AgentEndpoint") -> SchedulerStatus | None:
-    """Fetch a node's scheduler status; None if it has no scheduler."""
-    return _fetch(endpoint, SCHEDULER)
-
-
-def find_runs(endpoint: "AgentEndpoint", text: str) -> list[ListedJobRow]:
-    """Return a row for each node on which the job runs or recently ran, oldest first."""
-    if not _JOB_ID.fullmatch(text):
-        return []
-    listing = _fetch(endpoint, CLUSTER_JOBS, {"all": True})
-    source = listing or fetch_scheduler(endpoint)
-    jobs: Sequence[ListedJobRow] = source["jobs"] if source else ()
-    runs = [job for job in jobs if job.get("scheduler") and job["id"] == text]
-    return sorted(runs, key=lambda job: job["started_at"] or "")
-
-
-def run_line(run: ListedJobRow) -> str:
-    """Describe one run of a job."""
-    kind = "Pod" if run["scheduler"] == "kubernetes" else "Slurm job"
-    facts = [run["state"]]
-    if run["priority"] is not None:
-        facts.append(f"power priority {run['priority']}")
-    if run["energy_joules"] is not None:
-        facts.append(f"GPU energy {joules_text(run['energy_joules'])}")
-    if run["capped_seconds"] is not None:
-        facts.append(f"power-capped for {duration(run['capped_seconds'])}")
-    line = f"{kind} {run['id']} on {run.get('node_name', 'this node')}: {', '.join(facts)}"
-    return f"{line}; {run['why']}" if run["why"] else line
 
 
 def migration_table(migrations: list[SchedulerMigration]) -> str:
@@ -124,7 +72,7 @@ def migrate_run(
             f'`scheduler = "{runs[0]["scheduler"]}"` there, and check `esnode scheduler`.',
             code=EXIT_DEGRADED,
         )
-    if nodes[0] and (cluster := _fetch(endpoint, CLUSTER_STATUS)):
+    if nodes[0] and (cluster := fetch_optional(endpoint, CLUSTER_STATUS)):
         local_id = cluster["asked"]["id"]
         endpoint = endpoint_for_node(
             ctx, endpoint, via=local_id, to=local_id if local_id in nodes else nodes[0]

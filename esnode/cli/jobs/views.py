@@ -20,7 +20,6 @@ import click
 from esnode.base.clock import unix_seconds
 from esnode.base.text import UNKNOWN, duration, number, size
 from esnode.cli.jobs.client import fetch_job
-from esnode.cli.jobs.cluster_jobs import TIMEOUT_SECONDS
 from esnode.cli.jobs.routing import locate_job, with_routing
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.remote import is_remote
@@ -40,7 +39,7 @@ from esnode.model.documents.migrations import JobTrace
 from esnode.model.job_states import LIVE_JOB_STATES, OPEN_PHASES, JobState, Phase
 from esnode.model.routes.migration import JOB_TRACE
 from esnode.sdk.jobs.job_search import check_not_held, held_job, whereabouts
-from esnode.sdk.jobs.jobs import fetch_cluster_jobs, fetch_trace, trace_line
+from esnode.sdk.jobs.jobs import LISTING_SECONDS, fetch_cluster_jobs, fetch_trace, trace_line
 from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units, cut
 from esnode.views.text.columns import Column
@@ -106,7 +105,7 @@ def placed_elsewhere(endpoint: "AgentEndpoint", document: NodeJobList) -> list[C
     if not left:
         return []
     try:
-        listing = fetch_cluster_jobs(endpoint, is_all=False, timeout_seconds=TIMEOUT_SECONDS)
+        listing = fetch_cluster_jobs(endpoint, is_all=False, timeout_seconds=LISTING_SECONDS)
     except (AgentRefused, AgentUnreachable) as error:
         note(one_line(f"jobs that were placed on other nodes are not listed: {error}"))
         return []

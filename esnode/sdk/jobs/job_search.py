@@ -9,12 +9,12 @@ Terms:
 - A job's *epoch* is the generation of its ownership. It rises when the job changes nodes.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import field
 from typing import TYPE_CHECKING
 
 from cluster.base import system
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.model.documents.jobs import ClusterJob, JobIdentity, JobLocation
 from esnode.model.documents.migrations import JobTrace
 from esnode.model.job_states import OWNED_PHASES, JobState, Phase
@@ -305,3 +305,42 @@ def _histories(records: list[JobLocation]) -> dict[str, list[JobLocation]]:
     for record in sorted(records, key=lambda record: (record["epoch"], not record["to_node"])):
         histories.setdefault(record["id"], []).append(record)
     return histories
+
+
+def with_lost_nodes(job: LocatedJob) -> LocatedJob:
+    """Return the job with `lost_nodes` filled in, so that gaps in its history can be shown."""
+    if not job.owner.name:  # only the local agent was queried
+        return job
+    return replace(
+        job,
+        lost_nodes=lost_nodes(
+            [node.location for node in job.nodes if node.location], job.node_names
+        ),
+    )
+
+
+def lost_nodes(history: Sequence[JobLocation], names: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the names of the nodes that a job moved to or from, but that have no record of it.
+
+    `history` has one record of the job from each node that reported it, and `names` maps node ids
+    to names. A node without a known name is shown by the first 8 characters of its id.
+    """
+    nodes_with_record = {record["node"] for record in history}
+
+    # A record names the node that the job left for, and the node that it came from.
+    visited_names = {
+        record["to_node"]: record["to_name"] for record in history if record["to_node"]
+    }
+    for record in history:
+        if (source := record.get("from_node")) and record["earlier_attempts"]:
+            visited_names.setdefault(source, names.get(source, source[:8]))
+    lost_names = tuple(
+        name or node[:8] for node, name in visited_names.items() if node not in nodes_with_record
+    )
+    if lost_names:
+        return lost_names
+
+    # A recovered job has lost its earlier node, even if no record names that node.
+    if any(record.get("is_recovered") for record in history):
+        return ("the node that the job was recovered from",)
+    return ()

@@ -40,6 +40,8 @@ _PHASE_TEXTS: dict[str | None, str] = {
 WATCH_SECONDS = 0.5
 WATCH_ELSEWHERE_SECONDS = 2.0
 """Slower, because each poll queries other nodes."""
+LISTING_SECONDS = 15.0
+"""The agent waits 5 s for its peers, and another request may be ahead of this one."""
 
 
 def _is_finished_with_name(job: JobIdentity, text: str) -> bool:

@@ -1,8 +1,9 @@
 """Why a job is slow, and which of its GPUs are unused, as sentences."""
 
 from esnode.base.text import duration
-from esnode.model.documents.jobs import ListedJobRow
+from esnode.model.documents.jobs import JobPowerCap, ListedJobRow
 from esnode.views.text.cluster_text import cell_text
+from esnode.views.text.text import one_line
 
 CLOCK_CAUSES = {
     "power": "throttled by its power limit",
@@ -35,3 +36,27 @@ def unused_gpus_text(job: ListedJobRow) -> str:
     total = job.get("gpu_count") or 1
     gpus = "its GPU" if total == 1 else f"{count} of its {total} GPUs"
     return f"has left {gpus} unused for {'up to ' if count > 1 else ''}{duration(seconds)}"
+
+
+def power_cap_line(cap: JobPowerCap) -> str:
+    """Describe the power shortfall of a job's node."""
+    domain = cap.get("domain")
+    bound = "peak" if cap.get("is_peak_binding") else "budget"
+    budget = f"the {bound} of {domain}" if domain else f"the rack {bound}"
+    budget = one_line(cap.get("limit") or budget)
+    if throttle := cap.get("throttle_watts"):
+        throttle_name = (
+            f"the emergency throttle of {domain}" if domain else "the rack's emergency throttle"
+        )
+        other_watts = cap["missing_watts"] - throttle
+        rest = f" The other {other_watts:,} W are withheld by {budget}." if other_watts > 0 else ""
+        return (
+            f"Power-capped by {throttle_name}, which withholds {throttle:,} W: the "
+            f"node's cap is {cap['cap_watts']:,} W, its demand {cap['demand_watts']:,} W "
+            f"({cap['missing_watts']:,} W short). The throttle ends by itself after the overload; "
+            f"`esnode cluster alerts` names the cause.{rest}"
+        )
+    return (
+        f"Power-capped by {budget}: the node's cap is {cap['cap_watts']:,} W, its demand "
+        f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."
+    )

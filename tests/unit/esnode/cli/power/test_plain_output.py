@@ -5,10 +5,10 @@ Their JSON output must keep its old keys beside the newer, clearer ones.
 
 from types import SimpleNamespace
 
-from esnode.cli.jobs.routing import lost_nodes
 from esnode.cli.power.json_names import with_plainer_names
 from esnode.cli.power.recover_node import recovery_outcome, recovery_preview
 from esnode.sdk.cluster.recovery import KnownNode
+from esnode.sdk.jobs.job_search import lost_nodes
 
 
 def test_only_the_preview_of_a_replacement_announces_a_gap_in_enforcement():

@@ -9,7 +9,6 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.cli.report import report_csv
-from esnode.cli.why import latency_line
 from esnode.insights.accounting.meter import UsageMeter
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.store import FILE_NAME, UsageStore
@@ -17,6 +16,7 @@ from esnode.insights.accounting.usage import FIELDS, Bucket, Consumer, Usage, Us
 from esnode.model.readings.app import LatencyTotal
 from esnode.model.readings.snapshot import AppState
 from esnode.views.text.usage import usage_table
+from esnode.views.text.why_job import latency_line
 from tests.support.builders.scraped_servers import scraped
 from tests.support.builders.server_metrics import SGLANG_RECORDED, VLLM_RECORDED
 from tests.support.harness.control.usage import HOUR, START, UsageNode, slurm

@@ -6,7 +6,6 @@ Both facts survive a stop, and a migration to another node.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.why import job_line, needs_reason
 from esnode.jobs.cluster.queries.listing_wire import (
     decode_job_list,
     describe_listed,
@@ -21,6 +20,8 @@ from esnode.jobs.model.records import Resumed, StopPurpose, decode_record, encod
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.process.adapters import AttemptStatus
 from esnode.jobs.process.runner import end_of
+from esnode.sdk.why.job_rows import needs_reason
+from esnode.views.text.why_job import job_line
 from tests.support.builders import job_records as records
 from tests.support.builders.job_records import JOB, NOW, SPEC
 

@@ -13,12 +13,12 @@ from cluster.power.rows import AccountReport, PowerDemand
 from cluster.power.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
 from cluster.status.model import NodeState
 from cluster.status.wire import decode_meters, decode_node_state, encode_meters, encode_node_state
-from esnode.cli.jobs.explain import power_cap_line
 from esnode.federation.status.domains import binding_budget_watts
 from esnode.power.measure.external_meters.poller import MeterPoller
 from esnode.power.rack.domain_draw import rack_reading
 from esnode.power.rack.rack_state import RackStateCache
 from esnode.sdk.forecast.capacity import part_of_domains
+from esnode.views.text.job_causes import power_cap_line
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
