@@ -266,6 +266,7 @@ _FOR_BAD_VALUES = {
     ("job submit", "output"): f"To keep the output in a file, use {_LOG_FILE}.",
     ("job submit", "gpus"): "Give a number, as in `--gpus 2`; `--gpu-model TEXT` chooses a model.",
     ("job priority", "value"): "The priority comes first: `esnode job priority 6 JOB`.",
+    ("job show", "job"): "To list jobs, use `esnode jobs`, with `--local` for only this node's.",
     ("jobs", "output"): f"For other columns, use {_FIELDS}.",
 }
 """By command path and parameter."""

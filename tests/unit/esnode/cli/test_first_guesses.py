@@ -50,6 +50,7 @@ GUESSES = {
     "job extend big": "`esnode job time +2h JOB`",
     "job hold big": "`esnode job stop JOB`",
     "job history": "`esnode jobs --me --all`",
+    "job status": "To list jobs, use `esnode jobs`",
     "job cancel --all": "`esnode job cancel --me`",
     "job submit -it --gpus 1": "needs a terminal",
     "job submit -it 2h": "needs a terminal",
