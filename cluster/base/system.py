@@ -80,11 +80,11 @@ def find_user(user: int | str) -> "pwd.struct_passwd":
     return pwd.getpwuid(user) if isinstance(user, int) else pwd.getpwnam(user)
 
 
-def find_group(name: str) -> "grp.struct_group":
-    """Look up a group; raise `KeyError` if there is none."""
+def find_group(group: str | int) -> "grp.struct_group":
+    """Look up a group by name or ID; raise `KeyError` if there is none."""
     if IS_WINDOWS:
-        raise KeyError(name)
-    return grp.getgrnam(name)
+        raise KeyError(group)
+    return grp.getgrgid(group) if isinstance(group, int) else grp.getgrnam(group)
 
 
 def open_files_max() -> int | None:

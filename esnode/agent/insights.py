@@ -35,6 +35,7 @@ from esnode.insights.history import timeline_log
 from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
 from esnode.insights.history.timeline import EventFilter
 from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.job import Job
 from esnode.model.documents.status_rows import HistoryState
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.node.controller import PowerController
@@ -43,7 +44,8 @@ from esnode.telemetry.event_watch import EventWatch
 from esnode.telemetry.metrics.model import AiopsStats, HistoryStats
 
 if TYPE_CHECKING:
-    from esnode.agent.alerts.service import ClusterAlerts
+    from esnode.agent.alerts.job_notices import JobNotices
+    from esnode.agent.alerts.service import ClusterAlerts, HeldJobs
     from esnode.control.alerts.delivery import Receiver
     from esnode.control.schedulers.kubernetes.pods import PodWatch
     from esnode.insights.aiops.service import AiopsService
@@ -72,6 +74,7 @@ class Insights:
         power: PowerController,
         work: WorkloadManager,
         hardware_events: EventWatch,
+        held_jobs: "HeldJobs | None",
     ) -> None:
         self._cluster = cluster
         peers = ClusterPeers(cluster, state_folder)
@@ -85,7 +88,8 @@ class Insights:
         self.pods = _make_pod_watch(config, environment)
         self._peers = peers
         self.receivers = _make_alert_receivers(config)
-        self._alerts = make_cluster_alerts(config, self.receivers, cache, cluster, peers)
+        self._alerts = make_cluster_alerts(config, self.receivers, cache, cluster, peers, held_jobs)
+        self._job_notices = _make_job_notices(self.receivers, work, state_folder, peers)
         self.aiops: AiopsService | None = None
         if config.enable_aiops:
             from esnode.insights.aiops import service
@@ -116,6 +120,8 @@ class Insights:
         by_name = {"timeline": advisory(run=self.timeline.run)}
         if self._alerts:
             by_name["alerts"] = advisory(run=self._alerts.run)
+        if self._job_notices:
+            by_name["job-notices"] = advisory(run=self._job_notices.run)
         if self.pods:
             by_name["pods"] = advisory(run=self.pods.run)
         if self.aiops:
@@ -129,6 +135,13 @@ class Insights:
         if self._minutes:
             by_name["minutes"] = advisory(run=self._minutes.run, observe=self._minutes.observe)
         return by_name
+
+    def job_changed(self, job: Job) -> None:
+        """Pass a job's event on to the components that follow jobs."""
+        if self.aiops:
+            self.aiops.job_changed(job)
+        if self._job_notices:
+            self._job_notices.job_changed(job)
 
     def _history_problem(self) -> str:
         error = self.recorder.stats().error if self.recorder else ""
@@ -230,12 +243,24 @@ def _make_alert_receivers(config: Config) -> "list[Receiver]":
     return make_receivers(config)
 
 
+def _make_job_notices(
+    receivers: "Sequence[Receiver]", work: WorkloadManager, state_folder: Path, peers: ClusterPeers
+) -> "JobNotices | None":
+    webhooks = [receiver for receiver in receivers if not receiver.is_alertmanager]
+    if not webhooks:
+        return None
+    from esnode.agent.alerts.job_notices import JobNotices
+
+    return JobNotices(webhooks, work, state_folder, peers.own_name)
+
+
 def make_cluster_alerts(
     config: Config,
     receivers: "Sequence[Receiver]",
     cache: SnapshotCache,
     cluster: ClusterService,
     peers: ClusterPeers,
+    held_jobs: "HeldJobs | None" = None,
 ) -> "ClusterAlerts | None":
     """Build the sender of cluster alerts; None if it is off or has no receiver."""
     # A site with an Alertmanager may get the same alerts from the Prometheus rules.
@@ -249,7 +274,7 @@ def make_cluster_alerts(
 
     is_muted = partial(_is_scraped, cache) if is_auto else lambda: False
     webhooks_first = sorted(receivers, key=lambda receiver: receiver.is_alertmanager)
-    return ClusterAlerts(webhooks_first, cluster, peers, conditions, is_muted)
+    return ClusterAlerts(webhooks_first, cluster, peers, conditions, is_muted, held_jobs)
 
 
 def _is_scraped(cache: SnapshotCache) -> bool:

@@ -39,6 +39,14 @@ async def name_of(user_id: int) -> str:
         return str(user_id)
 
 
+async def name_of_group(group_id: int) -> str:
+    """Return the group's name, or its ID as text if it is unknown or the lookup times out."""
+    try:
+        return (await run_user_lookup(partial(system.find_group, group_id))).gr_name
+    except (KeyError, UserLookupTimeout):
+        return str(group_id)
+
+
 class UserNames:
     """Remembers the names of UIDs, because telemetry knows only the UID of a process."""
 

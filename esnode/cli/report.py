@@ -40,7 +40,12 @@ _CSV_COLUMNS = (
     "carbon_kilograms", "capped_gpu_hours", "slowdown_ratio", "saved_kilowatt_hours",
     "gained_gpu_hours", "gained_ratio", "first_token_seconds", "next_token_seconds",
 )  # fmt: skip
-_LATER_CSV_COLUMNS = ("unused_gpu_hours", "unused_kilowatt_hours", "use_unknown_gpu_hours")
+_LATER_CSV_COLUMNS = (
+    "unused_gpu_hours",
+    "unused_kilowatt_hours",
+    "use_unknown_gpu_hours",
+    "charge",
+)
 """These follow the period, so that the released columns keep their positions."""
 
 
@@ -58,7 +63,7 @@ _LATER_CSV_COLUMNS = ("unused_gpu_hours", "unused_kilowatt_hours", "use_unknown_
     type=click.Choice(["job", "user", "account", "node", "rack"]),
     default="job",
     show_default=True,
-    help="What a row stands for. Accounts are Slurm's.",
+    help="What a row stands for. An account is a Unix group, or Slurm's account.",
 )
 @click.option("--job", default="", metavar="JOB", help="Only this job, by name or full id.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.report/1).")

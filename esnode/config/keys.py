@@ -300,7 +300,14 @@ class Config(WorkKeys):
         is_reloadable=True,
     )
     energy_price_currency: str = key(
-        "USD", TEXT, "Currency label of the energy cost metrics.", is_reloadable=True
+        "USD", TEXT, "Currency label of the energy cost and the GPU price.", is_reloadable=True
+    )
+    gpu_price_per_hour: float | None = key(
+        None,
+        ("PRICE", values.parse_not_negative),
+        "Price of holding one of this node's GPUs for an hour, in energy_price_currency. Enables "
+        "the charge in `esnode report`.",
+        is_reloadable=True,
     )
     carbon_intensity_grams_per_kilowatt_hour: float | None = key(
         None,

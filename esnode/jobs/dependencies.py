@@ -87,6 +87,8 @@ class WorkloadDependencies:
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
     notify: Callable[[str, Job, str], None] = lambda kind, job, line: None
     """Called for every job event with its kind, the job and a message."""
+    has_webhook: bool = False
+    """Whether this node can send the notice of a job's end."""
     power_shortfall: Callable[[], PowerShortfall | None] = lambda: None
     """The power that the node lacks, while a budget keeps its cap below its demand."""
     wait_for_backup: Callable[[Job], Awaitable[None]] = _skip_backup

@@ -20,7 +20,7 @@ import trio
 from cluster.base.durable import StorageError
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
-from esnode.base.user_directory import UserNames
+from esnode.base.user_directory import UserLookupTimeout, UserNames, run_user_lookup
 from esnode.base.user_folders import check_user_files, files_deadline
 from esnode.jobs.dependencies import JobRefused, WorkloadDependencies
 from esnode.jobs.document import JobView, stop_loss
@@ -33,6 +33,7 @@ from esnode.jobs.inventory.stray_processes import stray_process
 from esnode.jobs.inventory.usage_store import load_usage, persist_usage
 from esnode.jobs.inventory.workloads import OWN
 from esnode.jobs.legacy_tasks import Tasks
+from esnode.jobs.model.accounts import why_not_own_account
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.conflicts import checkpoint_directory, job_with_checkpoint
 from esnode.jobs.model.ids import JobId, make_job_id
@@ -400,6 +401,7 @@ class WorkloadManager:
         await self._check_open()
         if reason := why_over_limits(spec, user_of(owner), limits):
             raise JobRefused(f"job not submitted: {reason}")
+        await self._check_notice_and_account(spec, owner)
         needs_own_checkpoint = caller_process(dict(spec.environment)).needs_own_checkpoint
         directory = checkpoint_directory(spec) if needs_own_checkpoint else ""
         peers_job = await self.deps.peers_job_with_checkpoint(spec, owner) if directory else ""
@@ -436,6 +438,21 @@ class WorkloadManager:
         if len(self.waits) < LONG_QUEUE_COUNT:  # otherwise submissions are scheduled in batches
             self.wake()
         return job
+
+    async def _check_notice_and_account(self, spec: JobSpec, owner: Owner) -> None:
+        if spec.notifies and not self.deps.has_webhook:
+            raise JobRefused(
+                "job not submitted: --notify needs a webhook, and this node has none. Ask an "
+                "operator to set alert_webhook_url, or submit without --notify"
+            )
+        if spec.account is None:
+            return
+        try:
+            reason = await run_user_lookup(partial(why_not_own_account, spec.account, owner))
+        except UserLookupTimeout as timeout:
+            reason = str(timeout)
+        if reason:
+            raise JobRefused(f"job not submitted: {reason}")
 
     async def settle(self, job_id: JobId) -> None:
         """Wait briefly for a scheduling pass to consider a new job."""

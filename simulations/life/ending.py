@@ -74,6 +74,7 @@ def end_life(life: Cluster) -> None:
     _expect(life, "lost-job", lambda: _why_unfinished(life), 2 * _CONVERGE_SECONDS)
     _expect(life, "lost-job", lambda: _why_stopped_job_is_lost(life), _CONVERGE_SECONDS)
     _expect(life, "original-limit", lambda: _why_not_original(life), _RELEASE_SECONDS)
+    _check_notices(life)
 
 
 def _expect(life: Cluster, invariant: str, why_not: Callable[[], str], seconds: float) -> None:
@@ -89,6 +90,15 @@ async def _finish_jobs(life: Cluster) -> None:
             with suppress(Skip):
                 operations.finish(life, name)
         await trio.sleep(1)
+
+
+def _check_notices(life: Cluster) -> None:
+    """No message may report a success that did not happen."""
+    for server in (*life.servers.values(), *life.destroyed.values()):
+        for name, job in life.expected.jobs.items():
+            success = rf"(^|[.;] ){re.escape(name)}( of \S+)? succeeded"
+            if not job.has_finished and any(re.search(success, line) for line in server.chat):
+                life.fail("notice", f"{server.name} reported that {name} has succeeded")
 
 
 def _current(life: Cluster, rack: str = "") -> Server:

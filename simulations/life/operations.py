@@ -5,11 +5,14 @@ operator's intent in `life.expected`, and checks what its command claims. Its do
 in `--help`.
 """
 
+import os
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import TypeVar
 
+from cluster.base import system
 from esnode.drivers.simulated.machine import CoolingSet
 from simulations.life import claims
 from simulations.life.cluster import ADMIN, SPARE, Cluster, Outcome, Skip
@@ -22,6 +25,7 @@ from simulations.life.server import Server
 _Function = TypeVar("_Function", bound=Callable[..., None])
 NODES = ("n1", "n2", "n3", SPARE)
 JOBS = ("a", "b", "c", "d", "once", "timed")
+_REPORTED_JOBS = ("d", "once")
 _SAVING_JOBS = ("c", "d", "timed")
 _TIME_LIMITS_SECONDS = {"a": 7200, "c": 7200, "timed": 15}
 _KEYS = (ADMIN, "ops", "ops")
@@ -449,6 +453,8 @@ def submit(life: Cluster, node: str, job: str, watts: int) -> None:
     if job in _TIME_LIMITS_SECONDS:
         expected.time_limit_seconds = _TIME_LIMITS_SECONDS[job]
         options += f" --time {_TIME_LIMITS_SECONDS[job]}s"
+    if job in _REPORTED_JOBS:
+        options += f" --notify --account {shlex.quote(system.find_group(os.getgid()).gr_name)}"
     if job in _SAVING_JOBS:
         options += f" --private-workdir --checkpoint {CHECKPOINT_FOLDER}"
     expected.is_excused = life.run(server, f"job submit {options} -- true").exit_code != 0

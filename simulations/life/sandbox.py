@@ -4,6 +4,7 @@ Everything that is not listed in `install` is the product's own code.
 """
 
 import hashlib
+import json
 import logging
 import random
 from collections.abc import Callable, Mapping
@@ -25,6 +26,8 @@ from esnode.agent.api.endpoints import Endpoints
 from esnode.agent.api.web import ASGIApp
 from esnode.base.clock import unix_seconds
 from esnode.client import AgentEndpoint, AgentStopped
+from esnode.control.alerts.formats import Message
+from esnode.control.alerts.post import Answer
 from esnode.control.cooling.policy import ThermalSettings
 from simulations.life import http, network
 from simulations.life.loop import Loop
@@ -90,6 +93,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "esnode.agent.listening:open_sockets": _open_http_port,
         "esnode.agent.node:serve_gate_reason": do_nothing,
         "esnode.client:_send": partial(_send, servers),
+        "esnode.control.alerts.delivery:post": _post_to_chat,
         # Less CPU time
         "esnode.telemetry.registry:_with_gpu_detail": lambda planned, *_: tuple(planned),
         "esnode.power.node.governor:POLL_SECONDS": 0.5,
@@ -104,6 +108,15 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
     _date_damage_in_virtual_time()
     _capture_log(on_error)
     return loop
+
+
+async def _post_to_chat(url: str, message: Message, timeout_seconds: float) -> Answer:
+    server = CURRENT.get().server
+    await trio.lowlevel.checkpoint()
+    if server.is_chat_down:
+        return Answer("the receiver answered with 503", 503)
+    server.chat += json.loads(message.body)["text"].splitlines()
+    return Answer("", 200)
 
 
 def _clock_offset_seconds() -> float:

@@ -43,6 +43,7 @@ _SETTINGS = {f"enable_{name}": "false" for name in _SWITCHED_OFF} | {
     "enforcement_interval": "2s",
     "dampening_interval": "2s",
     "control_settle": "5s",
+    "alert_webhook_url": "http://chat.invalid/hook",  # the sandbox answers it in memory
 }
 
 CURRENT: ContextVar["Agent"] = ContextVar("agent")
@@ -128,6 +129,10 @@ class Server:
     """The most energy that power cuts and very short runs may have kept out of the usage report."""
     reserve_ratio: float = 1.0
     """The configured reserve, as a part of what the server needs."""
+    cluster_alerts: str = "off"
+    chat: list[str] = field(default_factory=list)
+    """The lines that the webhook has accepted from this server."""
+    is_chat_down: bool = False
     first_limits: dict[str, int] = field(default_factory=dict)
     """By GPU: the limit that the running agent found at its start, in watts."""
     _has_recorded: bool = False
@@ -174,6 +179,7 @@ class Server:
             "control_mode": "observe" if self.is_observing else "enforce",
             "power_rest_watts": str(round(self.reserve_ratio * needed_watts)),
             "power_serving_reserve": self.serving_reserve,
+            "cluster_alerts": self.cluster_alerts,
             "procfs_path": empty,
             "sysfs_path": empty,
         }

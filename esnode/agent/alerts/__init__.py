@@ -1,1 +1,1 @@
-"""Delivers cluster alerts to webhooks and Alertmanagers. Imported only if one receives them."""
+"""Delivers cluster alerts and jobs' notices. Imported only if a receiver is configured."""

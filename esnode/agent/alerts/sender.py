@@ -23,6 +23,7 @@ import trio
 from cluster.base.ids import NodeId
 from esnode.agent.alerts.tracker import (
     ANNOUNCED_MAX,
+    AlertKey,
     AlertTracker,
     Announced,
     Change,
@@ -30,6 +31,7 @@ from esnode.agent.alerts.tracker import (
     key_of,
 )
 from esnode.base.clock import unix_seconds
+from esnode.base.inputs.errors import shortened_list
 from esnode.control.alerts.delivery import RESEND_SECONDS, Notification, Receiver
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
@@ -42,6 +44,7 @@ RPC = "alert-sender/1"
 ROUND_SECONDS = 5.0
 _FAR_ROUND_SECONDS = 30.0
 """For a node that is not next in line."""
+_JOBS_NAMED_MAX = 10
 _STANDBY_ROUNDS = 3
 """Rounds without a node below, before sending: one lost answer is not a death."""
 _PAUSE_SECONDS_PER_MEMBER = 0.006
@@ -75,7 +78,9 @@ class AlertSender:
         observe: Callable[[], Awaitable[Observation | None]],
         cluster_name: Callable[[], str],
         incarnation_of: Callable[[NodeId], int | None],
+        jobs_to_notify: Callable[[AlertKey], Awaitable[list[str]]],
     ) -> None:
+        self._jobs_to_notify = jobs_to_notify
         self.receiver = receiver
         self._url = url.encode(errors="replace")
         self._peers = peers
@@ -179,7 +184,7 @@ class AlertSender:
             return
         now = trio.current_time()
         changes = self._tracker.changes(observation, now, unix_seconds())
-        batch = list(changes)
+        batch = [await self._with_jobs(change) for change in changes]
         is_resend_due = self.receiver.is_alertmanager and now >= self._resend_at
         if is_resend_due:  # Alertmanager forgets an alert that is not repeated
             changed = {change.alert.key for change in changes}
@@ -199,6 +204,13 @@ class AlertSender:
             self._resend_at = now + RESEND_SECONDS
         if self.receiver.error not in ("", previous_error):
             log.warning("cluster_alerts_not_delivered", detail=self.receiver.error)
+
+    async def _with_jobs(self, change: Change) -> Change:
+        """Add the jobs with `notify` whose node is down, and so cannot send their notices."""
+        if change.is_resolved or not (jobs := await self._jobs_to_notify(change.alert.key)):
+            return change
+        affected = f"Affected jobs: {shortened_list(jobs, _JOBS_NAMED_MAX)}."
+        return change._replace(next_step=f"{affected} {change.next_step}".strip())
 
     def _notification(self, change: Change) -> Notification:
         """No label names the sender, so that Alertmanager merges the repeats of two senders."""

@@ -1,24 +1,31 @@
 """Connects the senders of all URLs to the agent."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 
 import msgspec
 import trio
 
 from cluster.base.errors import PeerFault
+from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
 from cluster.status.conditions import ConditionDocument
 from esnode.agent.alerts.details import ConditionDetails
 from esnode.agent.alerts.sender import RPC, AlertSender, SenderState
-from esnode.agent.alerts.tracker import Observation, observe_cluster, observe_node
+from esnode.agent.alerts.tracker import AlertKey, Observation, observe_cluster, observe_node
 from esnode.base.clock import unix_seconds
 from esnode.control.alerts.delivery import Receiver
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import json_parts
 from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
+from esnode.jobs.cluster.recovery.recovery import HeldBackup
+from esnode.model.codes import WarningCode
 from esnode.model.documents.status_rows import AlertReceiverRow
 from esnode.sdk.alerts import standalone_alerts
+
+HeldJobs = Callable[[Collection[NodeId]], Awaitable[list[HeldBackup]]]
+"""Returns the backups of the jobs on these nodes."""
+_OUTAGES = (WarningCode.NODE_FAILED, WarningCode.RACK_DARK)
 
 
 class ClusterAlerts:
@@ -31,7 +38,9 @@ class ClusterAlerts:
         peers: ClusterPeers,
         conditions: Callable[[], list[ConditionDocument]],
         is_muted: Callable[[], bool],
+        held_jobs: HeldJobs | None,
     ) -> None:
+        self._held_jobs = held_jobs
         self._is_muted = is_muted
         self._cluster = cluster
         self._peers = peers
@@ -46,6 +55,7 @@ class ClusterAlerts:
                 self._observe,
                 self._cluster_name,
                 cluster.incarnation_of,
+                self._jobs_to_notify,
             )
             for receiver in receivers
         ]
@@ -84,6 +94,22 @@ class ClusterAlerts:
                 return None
         name = self._peers.own_name()
         return observe_node(name, standalone_alerts(name, self._conditions(), unix_seconds()))
+
+    async def _jobs_to_notify(self, key: AlertKey) -> list[str]:
+        """Name the jobs with `notify` that are on the dead node or dark rack of an alert."""
+        if self._held_jobs is None or key.code not in _OUTAGES:
+            return []
+        down = [
+            peer.node_id
+            for peer in self._peers.members()
+            if (peer.name == key.node if key.node else peer.rack == key.rack)
+        ]
+        node_ids = {node_id.hex() for node_id in down}
+        return [
+            f"{backup.name} of {backup.user or backup.uid}"
+            for backup in (held.backup for held in await self._held_jobs(down))
+            if backup.notifies is True and backup.node in node_ids and not backup.stopped_state
+        ]
 
     def _cluster_name(self) -> str:
         return self._cluster.host.keys.authority.name if self._cluster.host else ""

@@ -170,6 +170,7 @@ class Components:
             power=self.power,
             work=self.work,
             hardware_events=self.hardware_events,
+            held_jobs=self.migration.listing.held_jobs,
         )
         self.scheduler = self._make_scheduler(config)
         self.policies = PolicyService(
@@ -263,8 +264,7 @@ class Components:
 
     def _emit_job_event(self, kind: str, job: Job, message: str) -> None:
         self.cluster.events.add("job", job.name, step=kind, reason=message, jobs=(job.name, job.id))
-        if self.insights.aiops:
-            self.insights.aiops.job_changed(job)
+        self.insights.job_changed(job)
         self.migration.handle_job_event(kind)
 
     def _emit_migration_event(self, kind: str, job_id: JobId, message: str) -> None:

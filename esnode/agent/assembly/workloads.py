@@ -91,6 +91,7 @@ def make_workloads(
         other_work_on_gpus=contexts.other_work,
         why_no_memory_limit=lambda: local.groups.why_no_memory_limit,
         notify=notify,
+        has_webhook=bool(config.alert_webhook_url),
         first_passed=lambda job, peer_groups: local_scheduler.first_passed_by(
             job, peer_groups, workloads.job_table, workloads.snapshot, workloads.unix_now()
         ),

@@ -67,6 +67,10 @@ def apply_options(
     _apply_limits(document, options)
     if options.get("interactive"):
         document["interactive"] = True
+    if options.get("notify"):
+        document["notify"] = True
+    if (account := options.get("account")) is not None:
+        document["account"] = account
     is_local = not _is_for_remote_agent()
     _apply_directories(document, options, is_local=is_local, is_job_file=is_job_file)
     _apply_environment(document, options, is_local=is_local)

@@ -160,6 +160,13 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     metavar="FILE",
     help="Also append the output to FILE. %j is the job's ID, and %x its name.",
 )
+@click.option("--notify", is_flag=True, help="Send a message to the team's chat when the job ends.")
+@click.option(
+    "--account",
+    "-A",
+    metavar="GROUP",
+    help="Charge the job to this Unix group of yours. Default: your primary group.",
+)
 @click.option("--mem", "memory", metavar="SIZE", help="Memory to reserve and limit to, e.g. 64GiB.")
 @click.option(
     "--node",

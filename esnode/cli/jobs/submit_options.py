@@ -25,6 +25,8 @@ class SubmitOptions(TypedDict, total=False):
     resume_args: str | None
     instrument: bool
     interactive: bool
+    notify: bool
+    account: str | None
     cpus: int | None
     gpu_memory: str | None
     log_path: str | None

@@ -341,6 +341,10 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("progress", "no step of a PyTorch optimizer has been reported"))
     if spec := job.get("spec"):
         facts.append(("directory", spec.get("workdir") or _directory_text(job)))
+        if account := spec.get("account"):
+            facts.append(("account", account))
+        if spec.get("notify"):
+            facts.append(("notify", "the operator's webhooks get a message when the job ends"))
     for path in job.get("changed_files") or ():
         facts.append(("warning", f"{path} changed between the submission and the last start"))
     if limit := job.get("power_limit_status"):

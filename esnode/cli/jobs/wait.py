@@ -50,7 +50,7 @@ def wait(
 
     \b
       esnode job wait train && esnode job submit --gpus 1 -- python eval.py
-      esnode job wait 'sweep*' | mail -s "sweep has ended" ada
+      esnode job wait 'sweep*' && python summary.py
       timeout 1h esnode job wait --me
 
     Exit codes: 0 all succeeded, 1 a job did not succeed or does not exist, 2 usage error, 3 a job's

@@ -19,7 +19,7 @@ _SUBMIT = "`esnode job submit`, as in `esnode job submit --gpus 1 [-i] -- python
 _EXEC = "`esnode job exec JOB`"
 _TIME = "`esnode job time +2h JOB`"
 _CHAIN = "`esnode job wait JOB && esnode job submit ...`"
-_NOTIFY = "`esnode job wait JOB | mail -s ended ADDRESS`"
+_NOTIFY = "`esnode job submit --notify`"
 _LOG_FILE = "`--log FILE`, which gets both output and errors"
 _CONTAINER = "the container's own command: `esnode job submit --gpus 1 -- docker run ... IMAGE`"
 _ENDED = "`esnode jobs --me --all`"
@@ -177,7 +177,7 @@ _ADVICE = {
         **dict.fromkeys(("--shell", "--tty", "-I"), "`--interactive`"),
         **dict.fromkeys(("--export", "--env-file"), "`--env NAME` or `--env-all`"),
         **dict.fromkeys(("--after", "--afterok", "--depends-on"), _CHAIN),
-        **dict.fromkeys(("--mail-type", "--mail-user", "--notify"), _NOTIFY),
+        **dict.fromkeys(("--mail-type", "--mail-user"), "`--notify`"),
         **dict.fromkeys(("--error", "--out", "--stdout", "--log-file", "--open-mode"), _LOG_FILE),
         **dict.fromkeys(("--memory", "-m", "--mem-per-cpu", "--mem-per-gpu"), "`--mem SIZE`"),
         **dict.fromkeys(("--gpu-mem", "--vram"), "`--gpu-memory SIZE`"),
@@ -188,7 +188,6 @@ _ADVICE = {
             "`--gpu-model TEXT` or `--node NODE`: there is one queue",
         ),
         **dict.fromkeys(("--qos", "-q", "--nice"), "`--priority 0..9`"),
-        **dict.fromkeys(("--account", "-A"), "the command without it: usage counts by user"),
         **dict.fromkeys(
             ("--ntasks", "-n", "--ntasks-per-node"),
             "`--gpus N` or `--cpus N`, and a launcher such as torchrun: a job is one command",

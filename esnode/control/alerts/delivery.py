@@ -41,15 +41,21 @@ class Notification:
     description: str
     started_unix_seconds: float
     ended_unix_seconds: float | None = None
+    is_notice: bool = False
+    """It reports that a job has ended, and so neither fires nor resolves."""
 
     @property
     def status(self) -> str:
-        """``firing`` or ``resolved``."""
+        """``firing``, ``resolved``, or ``ended`` for a notice."""
+        if self.is_notice:
+            return "ended"
         return "firing" if self.ended_unix_seconds is None else "resolved"
 
     @property
     def line(self) -> str:
         """The alert as one line of text."""
+        if self.is_notice:
+            return self.summary
         return f"[{self.labels['severity']}, {self.status}] {self.summary} ({self.description})"
 
     def document(self, now: float) -> dict[str, object]:

@@ -22,6 +22,7 @@ import msgspec
 
 from esnode.insights.accounting.latency import LatencyMeter
 from esnode.insights.accounting.usage import (
+    FREE_KINDS,
     HOUR_SECONDS,
     IDLE,
     UNOBSERVED,
@@ -34,6 +35,7 @@ from esnode.jobs.cluster.queries.job_speed import Speed, estimate_speed
 from esnode.jobs.inventory.holders import declared_user, split_by_user
 from esnode.jobs.inventory.unused import UNUSED_AFTER_SECONDS, UnusedGpus
 from esnode.jobs.inventory.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
+from esnode.jobs.model.accounts import account_of
 from esnode.jobs.placement.running_curve import running_curve
 from esnode.model.readings.gpu import GpuReading
 from esnode.model.readings.snapshot import GpuState, Snapshot
@@ -124,7 +126,10 @@ class UsageMeter:
         self.renamed: dict[_KindAndId, Consumer] = {}
         """By kind and ID: consumers whose stored rows belong to a job that a scheduler lists."""
         self.accounts: dict[_KindAndId, str] = {}
-        """By kind and ID: the Slurm accounts of the jobs whose usage is not written yet."""
+        """By kind and ID: the accounts of the jobs whose usage is not written yet.
+
+        The default account of an esnode job is given by its group ID.
+        """
         self.total = Usage()
         """The work since the agent started."""
         self._aliases: dict[_KindAndId, Consumer] = {}
@@ -198,6 +203,8 @@ class UsageMeter:
         alias of the listed job, so that all of the job's usage ends up under one name.
         """
         consumer = _consumer(workload)
+        if workload.job is not None:
+            self.accounts[_kind_and_id(consumer)] = account_of(workload.job)
         if workload.tracked is None:
             return self._aliases.get(_kind_and_id(consumer), consumer)
         if consumer.kind == "slurm" and (account := workload.labels.get("account")):
@@ -315,6 +322,8 @@ class UsageMeter:
                 usage = self._usage(hour, consumer, context)
                 held_seconds = seconds * hour_fraction * share
                 usage.gpu_seconds += held_seconds
+                if consumer.kind in FREE_KINDS:
+                    usage.charged_seconds += held_seconds
                 # Idle MIG instances get no energy while a workload uses the GPU.
                 if not busy_share:
                     weight = 1.0
@@ -325,7 +334,7 @@ class UsageMeter:
                 held_joules = (joules or 0.0) * hour_fraction * weight
                 if joules is not None:
                     _add_energy(usage, held_joules, held_seconds, is_exact=is_exact)
-                    context.rates.apply(usage)
+                context.rates.apply(usage)
                 if consumer.kind == IDLE or (is_use_known and not is_gap):
                     usage.use_known_seconds += held_seconds
                     pause = Usage(unused_seconds=held_seconds, unused_joules=held_joules)

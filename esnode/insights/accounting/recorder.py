@@ -17,11 +17,12 @@ import trio
 
 from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.base.times import utc_text
-from esnode.base.user_directory import name_of
+from esnode.base.user_directory import name_of, name_of_group
 from esnode.insights.accounting.meter import GpuMark, UsageMeter
 from esnode.insights.accounting.sources import UsageSources
 from esnode.insights.accounting.store import DAMAGED, HOURS_MAX, StoreError, UsageLost, UsageStore
 from esnode.insights.accounting.usage import (
+    FREE_KINDS,
     HOUR_SECONDS,
     Bucket,
     Consumer,
@@ -31,6 +32,7 @@ from esnode.insights.accounting.usage import (
     UsageQuery,
     UsageRow,
 )
+from esnode.jobs.inventory.workloads import OWN
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.forecast.uncapped_draw import UncappedDraws
 
@@ -87,6 +89,8 @@ class UsageRecorder:
         self._is_writing = False
         # User names by UID.
         self._names: dict[str, str] = {}
+        # Group names by ID.
+        self._groups: dict[str, str] = {}
         self._write_error = ""
         self._load_error = ""
         self._boot_id = ""
@@ -239,13 +243,17 @@ class UsageRecorder:
             if priced_in != currency:
                 usage.cost = 0.0
                 usage.unpriced_joules = usage.joules
+                if consumer.kind not in FREE_KINDS:
+                    usage.charge = 0.0
+                    usage.charged_seconds = 0.0
             rows.append(UsageRow(consumer, usage))
 
         rows = [row for row in rows if query.job in ("", row.consumer.id, row.consumer.name)]
+        accounts = self._named_accounts(meter)
         for row in rows:
             row.consumer = self._named(row.consumer)
             if query.by == "account":
-                account = meter.accounts.get((row.consumer.kind, row.consumer.id), "")
+                account = accounts.get((row.consumer.kind, row.consumer.id), "")
                 row.consumer = row.consumer._replace(id=account)
         return [
             row
@@ -295,6 +303,7 @@ class UsageRecorder:
             position = _Position(self._boot_id, unix_seconds(), copy.deepcopy(meter.marks))
             position.uncapped_draws = self._draws.records()
             renamed = dict(meter.renamed)
+            accounts = self._named_accounts(meter)
             node_energy = copy.deepcopy(self._node_energy)
             meter.pending = {}
             self._is_writing = True
@@ -309,7 +318,7 @@ class UsageRecorder:
                         encoded,
                         renamed=renamed,
                         node_energy=node_energy,
-                        accounts=dict(meter.accounts),
+                        accounts=accounts,
                     )
                 )
 
@@ -348,10 +357,20 @@ class UsageRecorder:
                 del self._node_energy[hour]
 
     async def _look_up_users(self, meter: UsageMeter) -> None:
-        """Find the names of new users, because telemetry knows only the UID of a process."""
+        """Find the names of new users and groups, of which only the IDs are known."""
         for user in {bucket.consumer.user for bucket in meter.pending} - self._names.keys():
             if user.isdecimal() and len(user) < 10:
                 self._names[user] = await name_of(int(user))
+        for (kind, _), account in list(meter.accounts.items()):
+            if _is_group_id(kind, account) and account not in self._groups:
+                self._groups[account] = await name_of_group(int(account))
+
+    def _named_accounts(self, meter: UsageMeter) -> dict[tuple[str, str], str]:
+        """Return each job's account. A group whose name is not looked up yet is left for later."""
+        return {
+            (kind, job): self._groups.get(account, "") if _is_group_id(kind, account) else account
+            for (kind, job), account in meter.accounts.items()
+        }
 
     def _named(self, consumer: Consumer) -> Consumer:
         if consumer.kind == "kubernetes":
@@ -366,3 +385,7 @@ class UsageRecorder:
             self._note_loss(str(error), 0.0, unix_seconds())
             self._changed.set()
             raise
+
+
+def _is_group_id(kind: str, account: str) -> bool:
+    return kind == OWN and account.isdecimal() and int(account) < 2**32

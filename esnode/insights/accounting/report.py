@@ -195,6 +195,9 @@ def _figures(entry: _Sum) -> ReportFigures:
     usage = entry.usage
     is_metered = usage.metered_seconds > 0
     is_priced = is_metered and len(entry.currencies) == 1 and not usage.unpriced_joules
+    # Without a price, a row of idle time is fully covered too, but has no charge.
+    is_fully_charged = isclose(usage.charged_seconds, usage.gpu_seconds, abs_tol=1e-3)
+    is_charged = usage.charge > 0 and is_fully_charged and len(entry.currencies) == 1
     is_rated = is_metered and not usage.unrated_joules
 
     held_seconds = usage.gpu_seconds - entry.idle_seconds
@@ -226,7 +229,8 @@ def _figures(entry: _Sum) -> ReportFigures:
         "is_estimated": usage.estimated_joules > _ESTIMATED_RATIO * usage.joules,
         "unmetered_gpu_hours": hours(max(0.0, usage.gpu_seconds - usage.metered_seconds)),
         "cost": round(usage.cost, 7) if is_priced else None,
-        "currency": next(iter(entry.currencies)) if is_priced else None,
+        "charge": round(usage.charge, 7) if is_charged else None,
+        "currency": next(iter(entry.currencies)) if is_priced or is_charged else None,
         "carbon_kilograms": round(usage.carbon_grams / 1000, 7) if is_rated else None,
         "capped_gpu_hours": hours(usage.capped_seconds) if usage.limit_known_seconds else None,
         "capped_unknown_gpu_hours": hours(max(0.0, held_seconds - usage.limit_known_seconds)),

@@ -74,6 +74,7 @@ class UsageSources:
             config.energy_price_per_kilowatt_hour,
             config.energy_price_currency,
             config.carbon_intensity_grams_per_kilowatt_hour,
+            config.gpu_price_per_hour,
         )
 
     def workloads(self, snapshot: Snapshot) -> list[Workload]:

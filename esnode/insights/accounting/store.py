@@ -16,6 +16,7 @@ import msgspec
 
 from esnode.insights.accounting.usage import (
     FIELDS,
+    FREE_KINDS,
     IDLE,
     UNOBSERVED,
     Bucket,
@@ -68,7 +69,9 @@ INSERT INTO node_energy VALUES (?, ?, ?) ON CONFLICT (hour) DO UPDATE SET
 joules = joules + excluded.joules, estimated_joules = estimated_joules + excluded.estimated_joules
 """
 _SET_ACCOUNT = "UPDATE usage SET account = ? WHERE kind = ? AND id = ? AND account = ''"
-_IN_CURRENCY = {  # energy that was priced in another currency counts as not priced
+_IN_CURRENCY = {  # usage that was priced in another currency counts as not priced
+    "charge": "charge * (currency = :currency)",
+    "charged_seconds": "charged_seconds * (currency = :currency)",
     "cost": "cost * (currency = :currency)",
     "unpriced_joules": "CASE currency WHEN :currency THEN unpriced_joules ELSE joules END",
 }
@@ -169,6 +172,11 @@ class UsageStore:
             if db is None:
                 return UsagePage()
             terms = _IN_CURRENCY | dict.fromkeys(_missing_columns(db), "0")
+            # Free time is covered in any currency, also in rows from before there were charges.
+            terms["charged_seconds"] = (
+                f"CASE WHEN kind IN {FREE_KINDS} THEN gpu_seconds "
+                f"ELSE {terms['charged_seconds']} END"
+            )
             sums = ", ".join(f"TOTAL({terms.get(name, name)})" for name in FIELDS)
             account = "''" if _missing_columns(db, ["account"]) else "account"
             found = db.execute(sql.format(sums=sums, account=account), values).fetchall()

@@ -9,10 +9,14 @@ from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 
+from esnode.jobs.inventory.workloads import UNMANAGED
+
 HOUR_SECONDS = 3600
 IDLE = "idle"
 UNOBSERVED = "unobserved"
 """GPU use while the agent was down, if the GPU's workloads changed meanwhile."""
+FREE_KINDS = (IDLE, UNOBSERVED, UNMANAGED)
+"""Nobody is known to have held this GPU time, so nobody is charged for it."""
 _Time = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
 _JOULES_PER_KILOWATT_HOUR = 3.6e6
 
@@ -62,6 +66,10 @@ class Usage(msgspec.Struct, omit_defaults=True):
     unused_seconds: float = 0.0
     """The part of `use_known_seconds` in which a workload left a GPU unused."""
     unused_joules: float = 0.0
+    charge: float = 0.0
+    """The price of the held GPU time."""
+    charged_seconds: float = 0.0
+    """The part of `gpu_seconds` that `charge` covers, or that is free."""
 
     def add(self, other: "Usage") -> None:
         """Add another record to this one."""
@@ -92,14 +100,15 @@ class Bucket(NamedTuple):
 
 
 class Rates(NamedTuple):
-    """The configured rates per kilowatt-hour."""
+    """The configured rates per kilowatt-hour, and the price of a GPU-hour."""
 
     price: float | None = None
     currency: str = ""
     carbon_grams: float | None = None
+    gpu_price: float | None = None
 
     def apply(self, usage: Usage) -> None:
-        """Charge the energy that no rate has covered yet."""
+        """Charge the energy and the GPU time that no rate has covered yet."""
         if self.price is not None:
             usage.cost += usage.unpriced_joules / _JOULES_PER_KILOWATT_HOUR * self.price
             usage.unpriced_joules = 0.0
@@ -107,6 +116,10 @@ class Rates(NamedTuple):
             kilowatt_hours = usage.unrated_joules / _JOULES_PER_KILOWATT_HOUR
             usage.carbon_grams += kilowatt_hours * self.carbon_grams
             usage.unrated_joules = 0.0
+        if self.gpu_price is not None:
+            hours = (usage.gpu_seconds - usage.charged_seconds) / HOUR_SECONDS
+            usage.charge += hours * self.gpu_price
+            usage.charged_seconds = usage.gpu_seconds
 
 
 class UsageQuery(msgspec.Struct, frozen=True):

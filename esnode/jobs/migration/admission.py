@@ -200,6 +200,8 @@ class JobAdmission:
         except Malformed as malformed:
             return str(malformed)
         file_error = self._file_errors.get(digest_of(work), "")
+        if decoded.spec.notifies and not self.work.deps.has_webhook:
+            return "the job has --notify, and the destination has no alert_webhook_url"
         return self.why_not_as(decoded.owner) or self.why_unsuitable(decoded.spec) or file_error
 
     def why_not_as(self, owner: Owner) -> str:

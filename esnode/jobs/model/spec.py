@@ -415,6 +415,25 @@ class JobSpec:
         since=(0, 9),
         stored_as="JOB_LOG_COPY_FOR_ESNODE",
     )
+    notifies: bool = _key(
+        "notify",
+        "true|false",
+        values.truth,
+        "Send a message to the operator's webhooks when the job ends.",
+        False,
+        since=(0, 12),
+        stored_as="JOB_NOTIFY_FOR_ESNODE",
+    )
+    account: str | None = _key(
+        "account",
+        "GROUP",
+        values.parse_group,
+        "The Unix group to which the usage report charges the job. The user must be a member. "
+        "Default: the user's primary group.",
+        None,
+        since=(0, 12),
+        stored_as="JOB_ACCOUNT_FOR_ESNODE",
+    )
 
     @property
     def may_run_again(self) -> bool:

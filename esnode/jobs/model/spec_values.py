@@ -11,6 +11,7 @@ from esnode.base.inputs.scalars import scalar_text
 from esnode.config.values import parse_boolean, parse_text, parse_url
 from esnode.jobs.model.own_port import stored_url
 
+_GROUP_CHARACTERS_MAX = 128
 _NAME = re.compile(r"[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?", re.ASCII)
 VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
 SIGNALS = ("TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "KILL")
@@ -28,6 +29,14 @@ def parse_name(value: object) -> str:
             "is not a name: 1 to 63 of a-z, 0-9, '.', '_' and '-', a letter or digit at both ends"
         )
     return fold_name(value)
+
+
+def parse_group(value: object) -> str:
+    """Parse the name of a Unix group. A directory service's names can contain spaces."""
+    name = scalar_text(value)
+    if not name or not name.isprintable() or len(name) > _GROUP_CHARACTERS_MAX:
+        raise BadValue("is not the name of a group; `id -Gn` lists yours")
+    return name
 
 
 def parse_below(value: object) -> str:

@@ -106,3 +106,5 @@ class SpecDocument(TypedDict, total=False):
     placement: SpecPlacement
     time_limit: str
     interactive: bool
+    notify: bool
+    account: str

@@ -30,6 +30,8 @@ class ReportFigures(TypedDict):
     """Held with an unknown utilization. The unused figures leave these hours out."""
     capped_unknown_gpu_hours: NotRequired[float]
     """Held with an unknown power limit. The capped time and slowdown leave these hours out."""
+    charge: NotRequired[float | None]
+    """The held GPU-hours at each node's `gpu_price_per_hour`."""
 
 
 class ReportRow(ReportFigures):

@@ -19,6 +19,7 @@ _UNKNOWN_RATIO = 0.01
 _FIGURES = (
     "GPU-H",
     "UNUSED H",
+    "CHARGE",
     "KWH",
     "COST",
     "CO2 KG",
@@ -27,7 +28,7 @@ _FIGURES = (
     "SAVED KWH",
     "GAINED H",
 )
-_OPTIONAL_FIGURES = ("COST", "CO2 KG", "SAVED KWH", "GAINED H")
+_OPTIONAL_FIGURES = ("CHARGE", "COST", "CO2 KG", "SAVED KWH", "GAINED H")
 """These need a price, a carbon intensity, a policy or a budget. An empty column is omitted."""
 _LATENCY_HEADINGS = ("TTFT MS", "TPOT MS")
 _LATENCY_NOTE = (
@@ -100,16 +101,20 @@ def _figures(row: ReportFigures) -> list[str]:
         estimate_mark = "~" if row["is_estimated"] and value is not None else ""
         return estimate_mark + _partial_sum(row, value, unknown_hours)
 
+    def money(value: float | None, unknown_hours: float = 0.0) -> str:
+        currency = f" {row['currency']}" if row["currency"] and value is not None else ""
+        return apportioned(value, unknown_hours) + currency
+
     unmetered_hours = row["unmetered_gpu_hours"]
-    currency = f" {row['currency']}" if row["currency"] else ""
     slowdown = row["slowdown_ratio"]
     gained = row["gained_gpu_hours"]
     mark = "*" if row.get("is_slowdown_measured") else ""
     return [
         apportioned(row["gpu_hours"]),
         unused_hours_text(row),
+        money(row.get("charge")),
         apportioned(row["energy_kilowatt_hours"], unmetered_hours),
-        apportioned(row["cost"], unmetered_hours) + currency,
+        money(row["cost"], unmetered_hours),
         apportioned(row["carbon_kilograms"], unmetered_hours),
         _partial_sum(row, row["capped_gpu_hours"], row.get("capped_unknown_gpu_hours")),
         UNKNOWN if slowdown is None else f"{mark}{slowdown:.0%}",
@@ -166,6 +171,8 @@ def usage_notes(document: UsageReport) -> Iterator[str]:
         yield "* marks a slowdown that was measured on the job itself, not estimated."
     if total["unmetered_gpu_hours"]:
         yield f"Energy is missing for {amount_text(total['unmetered_gpu_hours'])} GPU-hours."
+    if total.get("charge") is None and any(row.get("charge") for row in document["rows"]):
+        yield "The total CHARGE needs gpu_price_per_hour, in one currency, on every node."
     if total["energy_kilowatt_hours"] is not None:
         if total["cost"] is None:
             yield "Cost needs energy_price_per_kilowatt_hour, in one currency, on every node."

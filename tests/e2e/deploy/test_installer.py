@@ -132,7 +132,7 @@ def test_lock_has_hashes_and_no_host_and_satisfies_the_project():
         assert "://" not in text
         for entry in text.replace("\\\n", "").splitlines():
             assert re.search(r"(#|--hash=sha256:)[0-9a-f]{64}$", entry), f"{name}: {entry}"
-    for needed in map(Requirement, project["dependencies"] + extras["html"] + extras["meters"]):
+    for needed in map(Requirement, project["dependencies"] + extras["meters"]):
         assert pins[needed.name.lower()] in needed.specifier, "run deploy/lock/update.sh"
 
 

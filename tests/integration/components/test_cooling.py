@@ -290,5 +290,5 @@ async def test_lost_gpu_is_excluded_without_a_thermal_action(bench):
         await bench.run(bench.settings.stale_seconds + 3)
 
         assert list(life.heat.excluded_gpus()) == [bench.gpus[0]]
-        assert not life.executor.guardrails.standing(life.executor.now, age_seconds=60)
+        assert not life.executor.guardrails.recent_verdicts(life.executor.now, age_seconds=60)
         assert bench.rules_done() == []

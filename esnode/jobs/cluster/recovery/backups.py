@@ -96,6 +96,8 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     """When the job of a stopped backup ended."""
     running_unix_seconds: Annotated[int, msgspec.Meta(ge=0, lt=2**37)] | None = None
     """When this backup was sent, by the owner's clock, if the job was running then."""
+    notifies: bool | msgspec.UnsetType = msgspec.UNSET
+    """The job has `notify`, so the alert for its dead node names it."""
 
     @property
     def version(self) -> tuple[int, int, int, int]:
@@ -157,6 +159,7 @@ def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
         attempts=job.history.attempts,
         crashes=job.crashes_count,
         name=_text(job.name),
+        notifies=job.spec.notifies or msgspec.UNSET,
         user=_text(job.owner.user),
         uid=job.owner.uid,
         priority=job.spec.priority,

@@ -1,4 +1,4 @@
-"""The usage report by user and by job, with the hours in which held GPUs were unused.
+"""The usage report by user, account and job, with the hours in which held GPUs were unused.
 
 A GPU is *held* while it is allocated to a job. The web view first calls `read`, which fetches the
 report into a `Scene`, and then `describe`, which computes the values of the template.
@@ -18,6 +18,7 @@ from esnode.views.text.usage import (
 from esnode.views.web.scene import Scene
 from esnode.views.web.trends import Trends
 
+_GROUPINGS = ("user", "account", "job")
 _ROWS_MAX = 50
 _NOT_HELD = ("idle", "unobserved")
 """The kinds of row that count GPU time without a job. They are listed last."""
@@ -39,25 +40,27 @@ class UsageTable(NamedTuple):
     rows: list[UsageRow]
     omitted_count: int
     highest_hours: float
+    has_charge: bool
 
 
 async def read(scene: Scene) -> None:
     """Fetch the page's documents."""
     await scene.read_cluster()
-    for by in ("user", "job"):
+    for by in _GROUPINGS:
         await scene.read_usage(by, scene.address.period)
 
 
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `usage.html`."""
     report = scene.document_of("user", REPORT)
-    errors = [scene.answers[by].error for by in ("user", "job") if scene.answers[by].error]
+    errors = [scene.answers[by].error for by in _GROUPINGS if scene.answers[by].error]
     warnings = [*errors, *(usage_warnings(report) if report else ())]
     return {
         "title": "Usage",
         "total": report["total"] if report else None,
         "total_cells": figure_cells(report["total"]) if report else {},
         "by_user": _table(report),
+        "by_account": _table(scene.document_of("account", REPORT)),
         "by_job": _table(scene.document_of("job", REPORT)),
         "warnings": list(dict.fromkeys(warnings))[:_ROWS_MAX],
         "notes": list(usage_notes(report)) if report else [],
@@ -74,4 +77,5 @@ def _table(report: UsageReport | None) -> UsageTable:
         name, _, _, user = row_labels(row)
         shown.append(UsageRow(name, user, figure_cells(row), row))
     highest = max((row.figures["gpu_hours"] for row in shown), default=0.0)
-    return UsageTable(shown, len(rows) - len(shown), highest)
+    has_charge = any(row.figures.get("charge") is not None for row in shown)
+    return UsageTable(shown, len(rows) - len(shown), highest, has_charge)

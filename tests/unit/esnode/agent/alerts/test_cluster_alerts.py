@@ -54,6 +54,9 @@ class Site:
         async def observe():
             return Observation([] if number in self.cut_off else self.alerts, lambda key: True)
 
+        async def no_jobs(key):
+            return []
+
         async def run(scope, sender):
             with scope:
                 await sender.run()
@@ -65,6 +68,7 @@ class Site:
             observe,
             lambda: "lab",
             lambda node_id: self.starts.get(node_id[0]),
+            no_jobs,
         )
         self.scopes[number] = trio.CancelScope()
         self.nursery.start_soon(run, self.scopes[number], self.running[number])

@@ -17,6 +17,8 @@ EXAMPLES = {
     "JOB_POWER_LIMIT_FOR_ESNODE": "300",
     "JOB_POWER_RESERVE_FOR_ESNODE": "400",
     "JOB_RESUME_ARGS_FOR_ESNODE": "--resume 'a b'",
+    "JOB_NOTIFY_FOR_ESNODE": "true",
+    "JOB_ACCOUNT_FOR_ESNODE": "domain users",
     "JOB_INTERACTIVE_FOR_ESNODE": "true",
     "JOB_LOG_COPY_FOR_ESNODE": "/logs/%j.out",
 }

@@ -1,0 +1,179 @@
+"""Tells the operator's webhooks that a job with `notify` has ended.
+
+The journal says which jobs have ended, and a state file says which of those ends were delivered. So
+a notice survives a restart or a reboot. A crash during a delivery can repeat one.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+
+from esnode.base.clock import unix_seconds
+from esnode.base.state_file import StateFile
+from esnode.base.text import counted, duration
+from esnode.control.alerts.delivery import Notification, Receiver
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.records import Result
+from esnode.model.job_states import Phase
+
+log = structlog.get_logger("esnode.alerts")
+
+FILE_NAME = "job-notices.json"
+GATHER_SECONDS = 60.0
+"""A sweep's jobs end close together, so one message covers a user's ends of this period."""
+_JOBS_NAMED_MAX = 5
+_VERBS = {
+    Result.FAILED: "failed",
+    Result.INTERRUPTED: "was interrupted",
+    Result.STOPPED: "was stopped",
+    Result.SUCCEEDED: "succeeded",
+}
+"""In the order in which a message names several jobs."""
+
+
+class _Delivered(msgspec.Struct):
+    ends: dict[str, float] = {}
+    """By job ID: the Unix time of the last end that every webhook has accepted."""
+
+
+def needs_notice(job: Job) -> bool:
+    """Whether a job has asked for a notice, and has ended in a way that its user does not know."""
+    if job.spec is None or not job.spec.notifies or job.phase is not Phase.ENDED:
+        return False
+    if job.result is not Result.STOPPED:
+        return True
+    # A forwarded request is recorded as "USER via NODE".
+    requester = job.stop.by.partition(" via ")[0] if job.stop else None
+    is_stopped_by_user = requester == job.owner.user
+    # A final stop means that the job was cancelled, or continues on another node.
+    return not (is_stopped_by_user or job.is_cancelled or job.is_final)
+
+
+def notice_text(jobs: Sequence[Job], node: str) -> str:
+    """Describe the ends of one user's jobs, without their commands, variables or output."""
+    user = _user_of(jobs[0])
+    if len(jobs) == 1:
+        (job,) = jobs
+        return f"{job.name} of {user} {_verb(job)} on {node}{_details(job)}"
+    ordered = sorted(jobs, key=lambda job: list(_VERBS.values()).index(_verb(job)))
+    parts = [f"{job.name} {_verb(job)}{_details(job)}" for job in ordered[:_JOBS_NAMED_MAX]]
+    others = Counter(str(job.result) for job in ordered[_JOBS_NAMED_MAX:])
+    parts += (f"{count:,} more {result}" for result, count in others.items())
+    return f"{counted(len(jobs), 'job')} of {user} ended on {node}. {'; '.join(parts)}"
+
+
+def _user_of(job: Job) -> str:
+    return job.owner.user or f"user {job.owner.uid}"
+
+
+def _verb(job: Job) -> str:
+    assert job.result is not None
+    return _VERBS[job.result]
+
+
+def _details(job: Job) -> str:
+    text = ""
+    started, ended = job.started_unix_seconds, job.shown_end_unix_seconds
+    if started and ended and ended >= started:
+        text = f" after {duration(job.limit_used_seconds + ended - started)}"
+    if job.result is Result.SUCCEEDED:
+        return text
+    # A reason can go on with the names of processes and files, which a chat must not get.
+    text += f": {job.public_reason.partition(';')[0]}"
+    if job.result is not Result.FAILED and job.is_resumable:
+        text += f". `esnode job resume {job.name}` starts it again"
+    return text
+
+
+class JobNotices:
+    """The controller that delivers the notices of this node's jobs."""
+
+    def __init__(
+        self,
+        webhooks: Sequence[Receiver],
+        work: WorkloadManager,
+        state_folder: Path,
+        node_name: Callable[[], str],
+    ) -> None:
+        self._webhooks = webhooks
+        self._work = work
+        self._node_name = node_name
+        self._file = StateFile(state_folder / FILE_NAME, _Delivered)
+        self._delivered: dict[str, float] = {}
+        self._due: dict[tuple[str, float], Job] = {}
+        """By job ID and time: the ends that some webhook has not accepted yet."""
+        self._accepted: dict[Receiver, set[tuple[str, float]]] = {hook: set() for hook in webhooks}
+        self._has_news = trio.Event()
+
+    def job_changed(self, job: Job) -> None:
+        """Queue a notice if the job needs one."""
+        end = job.id, job.ended_unix_seconds or 0.0
+        if needs_notice(job) and self._delivered.get(job.id) != end[1]:
+            self._due[end] = job
+            self._has_news.set()
+
+    async def run(self) -> None:
+        """Deliver until cancelled. A failed delivery is repeated after each period."""
+        self._delivered = (await self._file.load()).ends
+        await self._work.started.wait()
+        for job in self._work.job_table:
+            self.job_changed(job)
+        while True:
+            if not self._due:
+                self._has_news = trio.Event()
+                await self._has_news.wait()
+            await trio.sleep(GATHER_SECONDS)
+            ends = dict(self._due)
+            async with trio.open_nursery() as nursery:
+                for webhook in self._webhooks:
+                    nursery.start_soon(self._deliver, webhook, ends)
+            await self._record(set.intersection(*self._accepted.values()))
+
+    async def _deliver(self, webhook: Receiver, ends: dict[tuple[str, float], Job]) -> None:
+        by_user: dict[int, dict[tuple[str, float], Job]] = {}
+        for end, job in ends.items():
+            if end not in self._accepted[webhook]:
+                by_user.setdefault(job.owner.uid, {})[end] = job
+        groups = list(by_user.values())
+        if not groups:
+            return
+        notices = [self._notification(list(group.values())) for group in groups]
+        count, answer = await webhook.deliver_some(notices)
+        self._accepted[webhook].update(end for group in groups[:count] for end in group)
+        if answer.failure:
+            log.warning("job_notices_not_delivered", detail=answer.failure)
+
+    async def _record(self, ends: Iterable[tuple[str, float]]) -> None:
+        """Persist the delivered ends, and forget the jobs that have expired."""
+        done = set(ends)
+        self._delivered |= dict(sorted(done))
+        known = {str(job.id) for job in self._work.job_table}
+        self._delivered = {job: at for job, at in self._delivered.items() if job in known}
+        self._due = {
+            end: job for end, job in self._due.items() if end not in done and job.id in known
+        }
+        for accepted in self._accepted.values():
+            accepted &= self._due.keys()
+        await self._file.save(_Delivered(self._delivered))
+
+    def _notification(self, jobs: Sequence[Job]) -> Notification:
+        node = self._node_name()
+        has_failed = any(job.result is not Result.SUCCEEDED for job in jobs)
+        return Notification(
+            labels={
+                "alertname": "job-ended",
+                "severity": "warning" if has_failed else "info",
+                "node": node,
+                "user": _user_of(jobs[0]),
+            },
+            summary=notice_text(jobs, node),
+            description="see `esnode jobs --all`",
+            started_unix_seconds=unix_seconds(),
+            ended_unix_seconds=unix_seconds(),
+            is_notice=True,
+        )
