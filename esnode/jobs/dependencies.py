@@ -49,6 +49,11 @@ async def _no_peers_job(spec: JobSpec, owner: Owner) -> str:
     return ""
 
 
+async def _first_job(job_ids: Sequence[str]) -> str:
+    """Know no job, because nothing would follow it for a job that waits."""
+    return job_ids[0]
+
+
 async def _no_groups() -> Sequence[Group]:
     return ()
 
@@ -116,6 +121,8 @@ class WorkloadDependencies:
     """Asks the peers for their waiting jobs."""
     peers_job_with_checkpoint: Callable[[JobSpec, Owner], Awaitable[str]] = _no_peers_job
     """Asks the peers for a job of this user that needs the same checkpoint directory."""
+    first_unknown_job: Callable[[Sequence[str]], Awaitable[str]] = _first_job
+    """Asks all nodes for these jobs, and returns one that none has; empty if all exist."""
     first_passed: Callable[[Job, Sequence[Group]], tuple[float, Group] | None] = (
         lambda job, peer_groups: None
     )
@@ -130,6 +137,7 @@ class WorkloadDependencies:
         self.lay_out = hooks.restore_checkpoint
         self.wait_for_queue = hooks.wait_for_queue
         self.limits_of = hooks.limits_of
+        self.first_unknown_job = hooks.first_unknown_job
         self.peer_groups = hooks.peer_groups
         self.peers_job_with_checkpoint = hooks.peers_job_with_checkpoint
         self.is_migrating = hooks.is_migrating

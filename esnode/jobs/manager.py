@@ -36,9 +36,10 @@ from esnode.jobs.legacy_tasks import Tasks
 from esnode.jobs.model.accounts import why_not_own_account
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.conflicts import checkpoint_directory, job_with_checkpoint
-from esnode.jobs.model.ids import JobId, make_job_id
+from esnode.jobs.model.ids import JobId, is_job_id, make_job_id
 from esnode.jobs.model.job import InvalidJobTransition, Job, Owner
 from esnode.jobs.model.journal import JobJournal, JournalUnusable
+from esnode.jobs.model.predecessors import predecessors_of, without_predecessors
 from esnode.jobs.model.records import (
     AnyRecord,
     Cancelled,
@@ -49,6 +50,7 @@ from esnode.jobs.model.records import (
 )
 from esnode.jobs.model.retention import run_retention
 from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.spec_values import PREDECESSORS_MAX
 from esnode.jobs.model.state import JobTable, encode_stored_spec
 from esnode.jobs.model.stop_loss import StopLoss
 from esnode.jobs.model.time_limits import time_limit_reason
@@ -402,6 +404,7 @@ class WorkloadManager:
         if reason := why_over_limits(spec, user_of(owner), limits):
             raise JobRefused(f"job not submitted: {reason}")
         await self._check_notice_and_account(spec, owner)
+        await self._check_predecessors(predecessors_of(spec))
         needs_own_checkpoint = caller_process(dict(spec.environment)).needs_own_checkpoint
         directory = checkpoint_directory(spec) if needs_own_checkpoint else ""
         peers_job = await self.deps.peers_job_with_checkpoint(spec, owner) if directory else ""
@@ -453,6 +456,21 @@ class WorkloadManager:
             reason = str(timeout)
         if reason:
             raise JobRefused(f"job not submitted: {reason}")
+
+    async def _check_predecessors(self, job_ids: Sequence[str]) -> None:
+        """A job may wait only for jobs that exist before it, so no cycle can form."""
+        if len(job_ids) > PREDECESSORS_MAX:
+            raise JobRefused(f"job not submitted: it may wait for at most {PREDECESSORS_MAX} jobs")
+        if name := next((text for text in job_ids if not is_job_id(text)), ""):
+            raise JobRefused(
+                f"job not submitted: the HTTP API needs job IDs in `after` and `after_any`, not "
+                f"{name[:63]!r}. `esnode job submit` and the Python library also take names."
+            )
+        if job_ids and (unknown := await self.deps.first_unknown_job(job_ids)):
+            raise JobRefused(
+                f"job not submitted: it would wait for job {unknown}, which no reachable node "
+                "knows. See `esnode jobs --all`."
+            )
 
     async def settle(self, job_id: JobId) -> None:
         """Wait briefly for a scheduling pass to consider a new job."""
@@ -518,8 +536,18 @@ class WorkloadManager:
             self._announce_stop(job_id)
         return changed
 
+    async def change_queued(self, record_of: Callable[[Job], AnyRecord | None]) -> None:
+        """Persist the record of each queued job that has one. Raises `JobRefused`."""
+        changed = await self._change_all(
+            lambda: [job.id for job in self.job_table.held(Phase.QUEUED)], record_of
+        )
+        for job in map(self.find, changed):
+            if job.phase is Phase.ENDED:
+                self._announce_stop(job.id)
+        self.wake()
+
     async def _change_all(
-        self, select: Callable[[], Sequence[JobId]], record_of: Callable[[Job], AnyRecord]
+        self, select: Callable[[], Sequence[JobId]], record_of: Callable[[Job], AnyRecord | None]
     ) -> list[JobId]:
         """Persist a record for each selected job that accepts it, and return those jobs."""
         await self.check_usable()
@@ -528,9 +556,9 @@ class WorkloadManager:
         def make_records() -> list[AnyRecord]:
             for job_id in select():
                 with suppress(JobRefused, InvalidJobTransition):
-                    record = record_of(self.find(job_id))
-                    self.job_table.check(record)
-                    records.append(record)
+                    if record := record_of(self.find(job_id)):
+                        self.job_table.check(record)
+                        records.append(record)
             return records
 
         try:
@@ -819,6 +847,7 @@ async def _present_files(job: Job) -> dict[str, str] | None:
 
 def _repeated_submission(job: Job, spec: JobSpec, owner: Owner) -> Job:
     """Return the job for a repeated submission. Raises `JobRefused` if they differ."""
-    if job.spec != spec or job.owner.uid != owner.uid:
+    ended = set(predecessors_of(spec)) - set(predecessors_of(job.spec))
+    if job.spec != without_predecessors(spec, ended) or job.owner.uid != owner.uid:
         raise JobRefused(f"job {job.id} already exists with another spec or submitter")
     return job

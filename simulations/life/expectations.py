@@ -56,6 +56,8 @@ class Job:
     time_limit_seconds: float = inf
     is_pinned: bool = False
     """It runs only on the server that it was submitted to."""
+    has_predecessor: bool = False
+    """It fails without a start unless another job succeeds."""
     has_finished: bool = False
     has_failed: bool = False
     is_stop_requested: bool = False

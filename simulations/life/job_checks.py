@@ -95,7 +95,7 @@ class JobChecks:
             if not expected.has_finished:
                 cluster.fail("true-result", f"{job.name} has not finished, but is succeeded")
         elif job.result is Result.FAILED:
-            if not expected.has_failed:
+            if not (expected.has_failed or (expected.has_predecessor and not attempts)):
                 cluster.fail("true-result", f"{job.name} did not fail by itself: {job.reason}")
         elif attempts and attempts[-1].has_finished:
             cluster.fail("true-result", f"{job.name} has finished, but is {job.result}")

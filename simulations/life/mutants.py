@@ -9,6 +9,7 @@ import trio
 import trio.lowlevel
 
 from cluster.base.structs import replace
+from esnode.jobs.cluster.queue.predecessor_outcomes import Outcome
 from esnode.jobs.model.records import Result
 from esnode.power.mode import NOT_SET
 from esnode.sdk.jobs.run_selection import RunSelection
@@ -393,6 +394,17 @@ MUTANTS: Mapping[str, Mutant] = {
     "clock-step-ends-limit": Mutant(
         summary="a step of the wall clock ends a running limit",
         inject=_returning("esnode.power.rack.limit_clock:LimitClock._running_at", {}),
+    ),
+    "predecessors-ignored": Mutant(
+        summary="a job starts without waiting for its predecessors",
+        inject=_returning(
+            "esnode.jobs.cluster.queue.predecessor_watch:PredecessorWatch._outcome",
+            Outcome.SUCCEEDED,
+        ),
+    ),
+    "at-most-per-node": Mutant(
+        summary="each node applies --at-most to its own jobs alone",
+        inject=_returning("esnode.jobs.cluster.queue.queue_exchange:QueueExchange._partners", []),
     ),
     "queues-not-shared": Mutant(
         summary="each node serves its own queue first",

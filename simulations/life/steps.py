@@ -12,6 +12,7 @@ from simulations.life import incidents as _incidents  # noqa: F401  # they regis
 from simulations.life import job_operations as _job_operations  # noqa: F401  # they register
 from simulations.life import node_fault_operations as _node_fault_operations  # noqa: F401  # they register
 from simulations.life import operator_operations as _operator_operations  # noqa: F401  # they register
+from simulations.life import pipeline_operations as _pipeline_operations  # noqa: F401
 from simulations.life import queue_operations as _queue_operations  # noqa: F401  # they register
 from simulations.life import rack_meter_operations as _rack_meter_operations  # noqa: F401  # they register
 from simulations.life import second_feed_operations as _second_feed_operations  # noqa: F401  # they register

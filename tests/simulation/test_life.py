@@ -156,6 +156,8 @@ FAULTS = {
         "shutdown",
     ),
     "outage-counts-as-run-time": (TWO_NODES, f"{SAVING_JOB}; outage c 3", "time-limit"),
+    "predecessors-ignored": (TWO_NODES, "wait 3; pipeline n1 success none", "early-start"),
+    "at-most-per-node": (TWO_NODES, "wait 3; limited-sweep n1 0 none", "at-most"),
     "queues-not-shared": (TWO_NODES, "wait 3; crowd n1 none none", "queue-order"),
     "wide-job-holds-nothing": (TWO_GPUS_EACH, "wait 3; crowd n1 none none", "queue-order"),
     "backfill-ignores-limits": (TWO_GPUS_EACH, "wait 3; backfill n1 none", "queue-order"),
@@ -823,3 +825,26 @@ def test_server_without_a_slot_may_cause_a_throttle_under_a_fallback():
     done = life("--seed", 920076, "--feature", "lost-gpus", "--no-shrink")
 
     assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        "pipeline n1 success move",
+        "limited-sweep n1 1 none",
+        *slow_cases(
+            [
+                "pipeline n1 failure agent-kill",
+                "pipeline n1 cancel stop",
+                "pipeline n1 success partition",
+                "pipeline n1 success drain",
+                "pipeline n1 success recover",
+                "limited-sweep n1 0 agent-kill",
+                "limited-sweep n1 1 move",
+                "limited-sweep n1 1 drain",
+            ]
+        ),
+    ],
+)
+def test_jobs_wait_for_their_predecessors_and_their_at_most_and_no_longer(step):
+    assert "every wait was checked" in transcript(THREE_NODES, f"wait 3; {step}")

@@ -30,9 +30,11 @@ from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
 from esnode.jobs.cluster.queries.free_gpus import FreeGpus
 from esnode.jobs.cluster.queries.gpu_listing import GPU_LIST_RPC, GpuLister
 from esnode.jobs.cluster.queries.listing import LISTING, JobLister
+from esnode.jobs.cluster.queries.locating import find_name
 from esnode.jobs.cluster.queue.checkpoint_users import CHECKPOINT_USER_RPC, CheckpointUsers
 from esnode.jobs.cluster.queue.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
 from esnode.jobs.cluster.queue.feasibility import FEASIBILITY_RPC, FeasibilityChecker
+from esnode.jobs.cluster.queue.predecessor_watch import PredecessorWatch
 from esnode.jobs.cluster.queue.queue_exchange import QUEUE_RPC, QueueExchange
 from esnode.jobs.cluster.recovery.backup_sender import BackupSender
 from esnode.jobs.cluster.recovery.backup_store import BackupStore
@@ -201,7 +203,16 @@ def make_migration_service(
     )
     listing.gpu_counts = free_gpus.counts
     gpus = GpuLister(listing, peers, availability=free_gpus.by_gpu)
+    predecessors = PredecessorWatch(
+        work=work,
+        ownership=ownership,
+        find_name=partial(find_name, peers),
+        roster=peers.roster,
+        held_jobs=recovery.held_jobs,
+        clock=boottime_seconds,
+    )
     migration = MigrationService(
+        predecessors=predecessors,
         outbound=outbound,
         scheduler=scheduler,
         evacuator=evacuator,
@@ -223,6 +234,7 @@ def make_migration_service(
     checkpoint_users = CheckpointUsers(work, peers)
     cluster.rpc_handlers[CHECKPOINT_USER_RPC] = checkpoint_users.answer
     hooks = ClusterHooks(
+        first_unknown_job=predecessors.first_unknown,
         peers_job_with_checkpoint=checkpoint_users.find_on_peers,
         excluded_gpus=partial(excluded_gpus, monitor),
         why_held_back=migration.why_held_back,

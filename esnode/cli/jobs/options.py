@@ -65,6 +65,7 @@ def apply_options(
     if options["priority"] is not None:
         document["priority"] = options["priority"]
     _apply_limits(document, options)
+    _apply_waiting(document, options)
     if options.get("interactive"):
         document["interactive"] = True
     if options.get("notify"):
@@ -377,6 +378,15 @@ def _apply_limits(document: SpecDocument, options: SubmitOptions) -> None:
             fail("-w and --node name a node. For a directory, use --workdir DIR.", code=EXIT_USAGE)
         names = [name.strip() for name in expand_names(options["node"])]
         document.setdefault("placement", {})["nodes"] = names
+
+
+def _apply_waiting(document: SpecDocument, options: SubmitOptions) -> None:
+    if after := options.get("after"):
+        document["after"] = list(after)
+    if after_any := options.get("after_any"):
+        document["after_any"] = list(after_any)
+    if (at_most := options.get("at_most")) is not None:
+        document["at_most"] = at_most
 
 
 def _size(option: str, text: str, likely_unit: str) -> str:

@@ -9,6 +9,17 @@ from esnode.base.inputs.errors import shortened, shortened_list
 _DIRECTIVE = re.compile(r"(?m)^#SBATCH[ \t]+([^#\n]*)")
 _OPTION = re.compile(r"(?:^|\s)(--[\w-]+|-\w)(?:[= ]*([^\s-]\S*))?")
 _SHOWN_MAX = 12
+SLURM_ADVICE = {
+    **dict.fromkeys(
+        ("--array", "-a"),
+        "For an array, write one command on each line of a file, and use --each FILE. "
+        "--at-most N replaces %N.",
+    ),
+    **dict.fromkeys(
+        ("--dependency", "-d"), "Use --after JOB for afterok, and --after-any JOB for afterany."
+    ),
+}
+"""For the options whose values cannot be translated."""
 _EQUIVALENTS = {
     **dict.fromkeys(("--gres", "--gpus", "--gpus-per-node", "--gpus-per-task", "-G"), "--gpus"),
     **dict.fromkeys(("--time", "-t"), "--time"),
@@ -58,4 +69,7 @@ def ignored_note(scripts: Iterable[str]) -> str | None:
     note = f"#SBATCH lines are ignored: {listed}."
     if words := equivalent_options(lines):
         note += f" The options for them are `{shlex.join(words)}`."
+    for name, _ in _OPTION.findall(" ".join(lines)):
+        if name in SLURM_ADVICE and SLURM_ADVICE[name] not in note:
+            note += f" {SLURM_ADVICE[name]}"
     return note

@@ -11,20 +11,24 @@ from typing import TYPE_CHECKING, Unpack, cast
 
 import click
 
-from cluster.base import system
 from esnode.base.inputs.errors import BadDocument
 from esnode.base.inputs.files import read_file
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.secrets import HIDDEN, without_values
+from esnode.cli.jobs.submission import (
+    build_spec,
+    is_of_this_machine,
+    result_warnings,
+    shell_notes,
+    spec_of_command,
+)
 from esnode.cli.jobs.submit_options import SubmitOptions
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import exits_on_error, with_socket
 from esnode.cli.shared.plans import open_operator
-from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo
-from esnode.model.documents.job_spec import SpecDocument
 from esnode.model.documents.jobs import JobDocument
 from esnode.model.job_states import JobState, Phase
 from esnode.model.uncoded_text import is_backup_pending
@@ -34,17 +38,10 @@ from esnode.views.text.queue import queue_sentences
 from esnode.views.text.text import one_line, table
 
 if TYPE_CHECKING:
-    from esnode.client import AgentEndpoint
     from esnode.jobs.model.spec import JobSpec
     from esnode.sdk.base.session import Session
 
 STANDARD_INPUT = "-"
-_INSTEAD = {
-    "nodes": "To choose a node, use --node NAME.",
-    "array": "For a sweep, use a loop: `for i in 1 2 3; do esnode job submit --name sweep-$i "
-    "--gpus 1 -- python train.py $i; done`.",
-    "dependency": "To chain jobs, use `esnode job wait JOB && esnode job submit ...`.",
-}
 
 
 class _SubmitCommand(click.Command):
@@ -93,10 +90,12 @@ def _refuse_command_without_dashes(words: list[str], unknown: str, with_value: s
 
 def _refuse_unsupported(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
     if value is not None and (option.name, value) != ("nodes", "1"):
+        from esnode.cli.jobs.sbatch import SLURM_ADVICE
         from esnode.jobs.model.spec import SINGLE_NODE_ONLY
 
-        advice = _INSTEAD[option.name or ""]
-        fail(f"--{option.name} is not supported. {SINGLE_NODE_ONLY} {advice}", code=EXIT_USAGE)
+        for_nodes = f"{SINGLE_NODE_ONLY} To choose a node, use --node NAME."
+        advice = SLURM_ADVICE.get(f"--{option.name}", for_nodes)
+        fail(f"--{option.name} is not supported. {advice}", code=EXIT_USAGE)
 
 
 class _FlagOrVariable(click.Option):
@@ -176,6 +175,31 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     multiple=True,
     metavar="NODE",
     help="Run on this node, or on one of several. Repeatable.",
+)
+@click.option(
+    "--after",
+    multiple=True,
+    metavar="JOB",
+    help="Start after JOB has succeeded; fail if it fails. A name, pattern or ID. Repeatable.",
+)
+@click.option(
+    "--after-any",
+    multiple=True,
+    metavar="JOB",
+    help="Start after JOB has succeeded, failed or been cancelled. Repeatable.",
+)
+@click.option(
+    "--at-most",
+    type=click.IntRange(1, 100),
+    metavar="N",
+    help="Start only while fewer than N of your jobs with this option run.",
+)
+@click.option(
+    "--each",
+    "commands_file",
+    metavar="FILE",
+    help="Submit one job for each line of FILE, up to 1,000, as NAME-1, NAME-2 and so on. Each "
+    "line is a whole command; - is standard input.",
 )
 @_unsupported("--nodes", "-N")
 @_unsupported("--array", "-a")
@@ -265,24 +289,35 @@ def submit(
     is_waiting: bool,
     as_json: bool,
     is_parsable: bool = False,
+    commands_file: str | None = None,
     **given: Unpack[SubmitOptions],
 ) -> None:
     """Submit the job in FILE (YAML or JSON; - is standard input), or a COMMAND after --.
 
-    A job that no node can run is refused, with exit code 1. Multi-node jobs, job arrays and
-    dependencies need Slurm or Kubernetes.
+    A job that no node can run is refused, with exit code 1. Multi-node jobs need Slurm or
+    Kubernetes.
 
     \b
       esnode job submit train.yaml
       esnode job submit --gpus 2 --name sweep -- python sweep.py --fast
+      esnode job submit --gpus 1 --name eval --after train -- python eval.py
+      esnode job submit --gpus 1 --name sweep --at-most 3 --each runs.txt
       esnode job submit --gpus 1 --interactive
       esnode job submit --gpus 1 --instrument --checkpoint out -- python train.py
     """
+    if commands_file is not None:
+        from esnode.cli.jobs.each import check_options, submit_each
+
+        check_options(given, has_job=bool(file or command), as_json=as_json)
+        submit_each(
+            ctx, commands_file, given, socket_path, is_waiting=is_waiting, is_parsable=is_parsable
+        )
+        return
     words = _after_dashes(file, command)
     if given.get("interactive") and not words and file is None:
         words = (os.environ.get("SHELL") or "bash",)
 
-    spec = _spec_of_command(words, given) if words else _spec_of_file(file, given)
+    spec = spec_of_command(words, given) if words else _spec_of_file(file, given)
     if is_parsable and (as_json or spec.is_interactive):
         other = "--json" if as_json else "an interactive job"
         fail(f"--parsable cannot be combined with {other}. Remove --parsable.", code=EXIT_USAGE)
@@ -297,18 +332,20 @@ def submit(
     if not as_json:
         for line in plan.warnings:
             echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
-        for line in _notes(ctx, spec, given):
+        for line in shell_notes(ctx, spec, given):
             echo(f"note: {one_line(line)}", err=True)
-        for line in _warnings(ctx, spec, operator.agent.endpoint, document):
+        for line in result_warnings(ctx, spec, operator.agent.endpoint, document):
             echo(f"warning: {one_line(line)}", err=True)
     job_id = document["id"]
     if warning := document.get("memory_limit_warning"):
         echo(f"warning: {one_line(warning)}", err=True)
     if not as_json:
-        from esnode.cli.jobs.summary import summary_line
+        from esnode.cli.jobs.summary import summary_line, waiting_line
 
         line = summary_line(spec, document, has_chosen_gpus=given["gpus"] is not None)
         echo(one_line(line), err=True)
+        if plan.predecessor_names:
+            echo(one_line(waiting_line(spec.name, plan.predecessor_names)), err=True)
     if is_waiting and not as_json and not spec.is_interactive:
         _print_position(document)
     if spec.is_interactive:
@@ -404,36 +441,11 @@ def _explained(spec: "JobSpec") -> str:
     return "\n" + table(("KEY", "VALUE", "", "DESCRIPTION"), rows) + "\n"
 
 
-def _notes(ctx: click.Context, spec: "JobSpec", given: SubmitOptions) -> list[str]:
-    """Say where the job's files go, and how it differs from a command in this shell."""
-    from esnode.cli.jobs.shell_differences import directory_note, shell_differences
-
-    notes = [] if given.get("private_workdir") else [directory_note(spec)]
-    if _is_of_this_machine(ctx):
-        notes += shell_differences(spec)
-    return list(filter(None, notes))
-
-
-def _warnings(
-    ctx: click.Context, spec: "JobSpec", endpoint: "AgentEndpoint", document: JobDocument
-) -> list[str]:
-    """Say why this job, or an earlier one, may succeed with a wrong result."""
-    from esnode.cli.jobs.conflicts import conflict_warnings
-    from esnode.cli.jobs.shell_functions import missing_functions
-
-    functions = missing_functions(spec) if _is_of_this_machine(ctx) else ()
-    return [*functions, *conflict_warnings(endpoint, document.get("conflicts") or ())]
-
-
-def _is_of_this_machine(ctx: click.Context) -> bool:
-    return system.IS_LINUX and not is_remote(ctx)
-
-
 def _require_terminal(ctx: click.Context, *, as_json: bool) -> None:
     """Exit with a usage error if this command cannot serve an interactive job."""
     if as_json:
         fail("an interactive job prints no JSON. Remove --json.", code=EXIT_USAGE)
-    if not _is_of_this_machine(ctx):
+    if not is_of_this_machine(ctx):
         advice = "Log in to any node, and run the command there"
         fail(f"an interactive job needs a local agent. {advice}.", code=EXIT_USAGE)
     if not os.isatty(0):
@@ -452,12 +464,6 @@ def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]
     return command if file is None else (file, *command)
 
 
-def _spec_of_command(words: tuple[str, ...], given: SubmitOptions) -> "JobSpec":
-    from esnode.cli.jobs.options import command_document
-
-    return _build_spec(command_document(words, given), given, None)
-
-
 def _spec_of_file(file: str | None, given: SubmitOptions) -> "JobSpec":
     from esnode.jobs.model.spec_parser import SpecRefused, document_of, read_spec
 
@@ -473,7 +479,7 @@ def _spec_of_file(file: str | None, given: SubmitOptions) -> "JobSpec":
             advice = f"to run the script, use `{_command_for_script(file, given)}`"
             fail(f"{file}: not a job file; {advice}", code=EXIT_USAGE)
         fail(*(f"{file}: {line}" for line in refused.lines), code=EXIT_USAGE)
-    return _build_spec(document, given, file)
+    return build_spec(document, given, file)
 
 
 def _command_for_script(file: str, given: SubmitOptions) -> str:
@@ -491,21 +497,6 @@ def _command_for_script(file: str, given: SubmitOptions) -> str:
 def _typed_options(file: str) -> list[str]:
     words = sys.argv[sys.argv.index("submit") + 1 :] if "submit" in sys.argv else []
     return [word for word in words if word != file]
-
-
-def _build_spec(document: SpecDocument, given: SubmitOptions, file: str | None) -> "JobSpec":
-    from esnode.cli.jobs.caller_process import add_caller_process
-    from esnode.cli.jobs.options import apply_options
-    from esnode.jobs.model.spec_parser import SpecRefused, spec_of
-
-    apply_options(document, given, is_job_file=file is not None)
-    if _is_of_this_machine(click.get_current_context()):
-        add_caller_process(document, given)
-    where = file or "command line"
-    try:
-        return spec_of(document)
-    except SpecRefused as refused:
-        fail(*(f"{where}: {line}" for line in refused.lines), code=EXIT_USAGE)
 
 
 def _text_of(file: str) -> str:

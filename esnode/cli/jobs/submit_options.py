@@ -30,3 +30,6 @@ class SubmitOptions(TypedDict, total=False):
     cpus: int | None
     gpu_memory: str | None
     log_path: str | None
+    after: tuple[str, ...]
+    after_any: tuple[str, ...]
+    at_most: int | None

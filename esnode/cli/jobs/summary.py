@@ -1,6 +1,7 @@
 """Says in one line what a submitted job gets."""
 
 import os
+from collections.abc import Sequence
 
 from esnode.base.text import counted, exact_duration
 from esnode.jobs.model.container_command import container_command
@@ -8,6 +9,8 @@ from esnode.jobs.model.references import expanded_path
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.time_limits import parse_time_limit
 from esnode.model.documents.jobs import JobDocument
+
+_NAMED_MAX = 3
 
 
 def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool) -> str:
@@ -29,6 +32,16 @@ def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool)
         path = expanded_path(spec.log_copy_path, document["id"], spec.name)
         parts.append(f"logs to {_from_home(path)}")
     return f"{spec.name} {', '.join(parts)}"
+
+
+def waiting_line(subject: str, predecessor_names: Sequence[str]) -> str:
+    """Name the jobs that a job waits for."""
+    names = list(dict.fromkeys(predecessor_names))
+    if len(predecessor_names) <= _NAMED_MAX:
+        return f"{subject} waits for {', '.join(predecessor_names)}"
+    more = ", ..." if len(names) > _NAMED_MAX else ""
+    shown = ", ".join(names[:_NAMED_MAX])
+    return f"{subject} waits for {len(predecessor_names):,} jobs: {shown}{more}"
 
 
 def _directory(spec: JobSpec) -> str:

@@ -18,7 +18,7 @@ _SHELL = "`esnode job submit --gpus 1 --interactive`"
 _SUBMIT = "`esnode job submit`, as in `esnode job submit --gpus 1 [-i] -- python train.py`"
 _EXEC = "`esnode job exec JOB`"
 _TIME = "`esnode job time +2h JOB`"
-_CHAIN = "`esnode job wait JOB && esnode job submit ...`"
+_CHAIN = "`--after JOB` or `--after-any JOB`"
 _NOTIFY = "`esnode job submit --notify`"
 _LOG_FILE = "`--log FILE`, which gets both output and errors"
 _CONTAINER = "the container's own command: `esnode job submit --gpus 1 -- docker run ... IMAGE`"
@@ -176,7 +176,7 @@ _ADVICE = {
         ),
         **dict.fromkeys(("--shell", "--tty", "-I"), "`--interactive`"),
         **dict.fromkeys(("--export", "--env-file"), "`--env NAME` or `--env-all`"),
-        **dict.fromkeys(("--after", "--afterok", "--depends-on"), _CHAIN),
+        **dict.fromkeys(("--afterany", "--afterok", "--depends-on"), _CHAIN),
         **dict.fromkeys(("--mail-type", "--mail-user"), "`--notify`"),
         **dict.fromkeys(("--error", "--out", "--stdout", "--log-file", "--open-mode"), _LOG_FILE),
         **dict.fromkeys(("--memory", "-m", "--mem-per-cpu", "--mem-per-gpu"), "`--mem SIZE`"),

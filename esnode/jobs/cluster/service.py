@@ -24,6 +24,7 @@ from esnode.jobs.cluster.queries.gpu_listing import GpuLister
 from esnode.jobs.cluster.queries.listing import JobLister
 from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
 from esnode.jobs.cluster.queue.node_selection import NodeOption
+from esnode.jobs.cluster.queue.predecessor_watch import PredecessorWatch
 from esnode.jobs.cluster.queue.queue_exchange import QueueExchange
 from esnode.jobs.cluster.recovery.backup_sender import BackupSender
 from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
@@ -73,6 +74,7 @@ class MigrationService:
 
     - `scheduler` places queued jobs on other nodes, and `evacuator` moves jobs off this one.
     - `exchange` shares the node's queue with its peers, so that all compute one order.
+    - `predecessors` releases the jobs that wait for other jobs.
     - `outbound` sends jobs, and `replacer` replaces model servers.
     - `inbound` and `receiver` accept jobs and their checkpoints.
     - `ownership`, `backups` and `recovery` keep a job from running twice or being lost when a node
@@ -102,6 +104,7 @@ class MigrationService:
     recovery: RecoveryPlanner | None = None
     gpus: GpuLister | None = None
     exchange: QueueExchange | None = None
+    predecessors: PredecessorWatch | None = None
     _free_gpus: FreeGpus | None = None
 
     def attach_scheduler(
@@ -131,6 +134,8 @@ class MigrationService:
                 nursery.start_soon(self.recovery.store.run)
             if self.exchange is not None:
                 nursery.start_soon(self.exchange.run)
+            if self.predecessors is not None:
+                nursery.start_soon(self.predecessors.run)
             if self.is_sending:
                 nursery.start_soon(self.scheduler.run)
 
@@ -141,6 +146,8 @@ class MigrationService:
             self.backups.wake()
         if self.exchange is not None:
             self.exchange.wake()
+        if self.predecessors is not None:
+            self.predecessors.wake()
         if kind == "submitted" and self.is_sending:
             self.scheduler.wake()
 
@@ -156,6 +163,7 @@ class MigrationService:
             **without_backup,
             **searching,
             **waiting_for_folders(self.outbound.work.job_table),
+            **({} if self.predecessors is None else self.predecessors.why_waiting()),
             **migrating,
         }
         closed = why_closed(self.peers)

@@ -200,6 +200,11 @@ class Job:
         return _CANNOT_START + (error if is_system_error else "see `esnode job show`")
 
     @property
+    def awaits_predecessors(self) -> bool:
+        """Whether the job must not start, because a job in its `after` or `after_any` is open."""
+        return self.spec is not None and bool(self.spec.after or self.spec.after_any)
+
+    @property
     def is_held(self) -> bool:
         """Whether this node owns the job."""
         return self.phase in OWNED_PHASES

@@ -285,6 +285,14 @@ class Cancelled(Record):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PredecessorsEnded(Record):
+    """A queued job no longer waits for these jobs. It is stored as `Cancelled` is."""
+
+    kind: ClassVar[str] = "settled"
+    predecessors: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class JobExpired(Record):
     """The job's record has expired."""
 
@@ -317,13 +325,14 @@ AnyRecord: TypeAlias = (
     | Reprioritized
     | TimeLimitChanged
     | Cancelled
+    | PredecessorsEnded
     | JobExpired
     | JobSnapshot
 )
 _KINDS: dict[str, type[AnyRecord]] = {
     record.kind: record
     for record in get_args(AnyRecord)
-    if record not in (Reprioritized, TimeLimitChanged, Cancelled)
+    if record not in (Reprioritized, TimeLimitChanged, Cancelled, PredecessorsEnded)
 }
 
 
@@ -345,6 +354,8 @@ def decode_record(data: bytes) -> AnyRecord:
         kind = TimeLimitChanged
     elif kind is Settled and "cancel_reason" in document:
         kind = Cancelled
+    elif kind is Settled and "predecessors" in document:
+        kind = PredecessorsEnded
     try:
         record = convert(document, kind, ValueError)
         parse_job_id(record.job)

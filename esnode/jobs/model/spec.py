@@ -14,9 +14,10 @@ from esnode.model.releases import OLDEST_SUPPORTED
 
 GPUS_MAX = 16
 PRIORITY_MAX = 9
+AT_MOST_MAX = 100
 SINGLE_NODE_ONLY = (
-    "esnode runs independent single-node jobs. Use Slurm or Kubernetes for multi-node jobs, job "
-    "arrays and dependencies; esnode still manages their power."
+    "esnode runs independent single-node jobs. Use Slurm or Kubernetes for multi-node jobs; "
+    "esnode still manages their power."
 )
 ENGINES = ("vllm", "sglang", "tgi", "llama.cpp")
 _FIRST_RELEASE = (0, 1)
@@ -433,6 +434,34 @@ class JobSpec:
         None,
         since=(0, 12),
         stored_as="JOB_ACCOUNT_FOR_ESNODE",
+    )
+    after: tuple[str, ...] = _key(
+        "after",
+        "JOB|[JOB...]",
+        values.parse_jobs,
+        "Start only after these jobs have succeeded, and fail if one fails or is cancelled. Names "
+        "and patterns become IDs at submission, and a job leaves the list when it has succeeded.",
+        (),
+        since=(0, 12),
+        stored_as="JOB_AFTER_FOR_ESNODE",
+    )
+    after_any: tuple[str, ...] = _key(
+        "after_any",
+        "JOB|[JOB...]",
+        values.parse_jobs,
+        "Like `after`, but a job that has failed or was cancelled counts too.",
+        (),
+        since=(0, 12),
+        stored_as="JOB_AFTER_ANY_FOR_ESNODE",
+    )
+    at_most: int = _key(
+        "at_most",
+        "N",
+        values.whole_between(0, AT_MOST_MAX),
+        "Start only while fewer than N of your jobs with this field run on any node. 0: no limit.",
+        0,
+        since=(0, 12),
+        stored_as="JOB_AT_MOST_FOR_ESNODE",
     )
 
     @property

@@ -35,6 +35,8 @@ _VERBATIM = (
     "placement.nodes",
     "placement.racks",
     "logs.copy",
+    "after",
+    "after_any",
     "time_limit",
 )
 """Fields that are text even if they look like a number or a boolean in YAML."""
@@ -53,11 +55,11 @@ _FOREIGN_FIELDS = {
     **dict.fromkeys(("power_limit", "power-limit", "power_cap"), "power: {limit: WATTS}"),
     **dict.fromkeys(("mem", "ram"), "memory: SIZE"),
     **dict.fromkeys(("gpu_memory", "gpu_mem", "vram"), "devices: {gpu_memory: SIZE}"),
+    **dict.fromkeys(("dependency", "dependencies", "depends_on", "afterok"), "after: [JOB...]"),
+    "array": "esnode job submit --each FILE",
 }
 """Field names known from other schedulers, and what to write instead."""
-_UNSUPPORTED_FIELDS = (
-    "nodes", "nnodes", "num_nodes", "ntasks", "array", "dependency", "dependencies", "depends_on",
-)  # fmt: skip
+_UNSUPPORTED_FIELDS = ("nodes", "nnodes", "num_nodes", "ntasks")
 
 
 class SpecRefused(Exception):

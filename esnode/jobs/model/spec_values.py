@@ -20,6 +20,8 @@ RESERVED = ("CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVI
 """Set by the agent from the job's GPU allocation."""
 WORDS_MAX = 1000
 WORD_CHARACTERS_MAX = 32_000
+PREDECESSORS_MAX = 1000
+"""The journal stores their IDs in one variable, so they must fit `WORD_CHARACTERS_MAX`."""
 
 
 def parse_name(value: object) -> str:
@@ -152,6 +154,16 @@ def parse_texts(value: object) -> tuple[str, ...]:
     if not all(word.isprintable() for word in words):
         raise BadValue("contains non-printable characters")
     return words
+
+
+def parse_jobs(value: object) -> tuple[str, ...]:
+    """Parse names, patterns or IDs of jobs, as a list or separated by commas."""
+    texts = [text.strip().lower() for item in parse_texts(value) for text in item.split(",")]
+    if not all(texts):
+        raise BadValue("contains an empty name")
+    if len(texts) > PREDECESSORS_MAX:
+        raise BadValue(f"names {len(texts):,} jobs; at most {PREDECESSORS_MAX:,} are allowed")
+    return tuple(dict.fromkeys(texts))
 
 
 def parse_environment(value: object) -> tuple[tuple[str, str], ...]:

@@ -19,6 +19,7 @@ from esnode.base.inputs.errors import BadValue
 from esnode.jobs.model.checkpoint_evidence import CheckpointEvidence
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job, Owner
+from esnode.jobs.model.predecessors import predecessors_of, without_predecessors
 from esnode.jobs.model.records import (
     AnyRecord,
     Cancelled,
@@ -28,6 +29,7 @@ from esnode.jobs.model.records import (
     JobExpired,
     JobHistory,
     JobSnapshot,
+    PredecessorsEnded,
     Reclaimed,
     ReclaimedByPeer,
     Released,
@@ -153,6 +155,8 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
             return replace(job, is_settled=True)
         case Reprioritized() | TimeLimitChanged():
             return _with_changed_spec(job, record)
+        case PredecessorsEnded():
+            return _with_ended_predecessors(job, record)
         case Cancelled():
             return _cancelled(job, record)
         case _ if record.epoch != job.epoch:
@@ -214,6 +218,14 @@ def _with_changed_spec(job: Job, record: Reprioritized | TimeLimitChanged) -> Jo
     return replace(job, spec=replace(job.spec, time_limit_seconds=seconds))
 
 
+def _with_ended_predecessors(job: Job, record: PredecessorsEnded) -> Job:
+    _check_phase(job, "stop waiting for other jobs", Phase.QUEUED)
+    assert job.spec is not None
+    spec = without_predecessors(job.spec, set(record.predecessors))
+    # The job's age in the queue counts from the end of its last predecessor.
+    return replace(job, spec=spec, requeued_unix_seconds=record.at_unix_seconds)
+
+
 def _with_loss(job: Job, loss: str, at_unix_seconds: float | None) -> Job:
     if not loss:
         return job
@@ -227,6 +239,8 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
             return replace(
                 job,
                 phase=Phase.RUNNING,
+                # Only an older agent, after a rollback, starts a job that still has predecessors.
+                spec=job.spec and without_predecessors(job.spec, predecessors_of(job.spec)),
                 attempt=record.attempt,
                 gpus=record.gpus,
                 boot_id=record.boot_id,
@@ -444,7 +458,8 @@ def _stored_document(spec: JobSpec) -> SpecDocument:
 
 
 def _stored_text(key: SpecKey, value: object) -> str:
-    return f"{plain_value(key, value)}{key.stored_unit}"
+    plain = plain_value(key, value)
+    return ",".join(plain) if isinstance(plain, list) else f"{plain}{key.stored_unit}"
 
 
 def _stored_spec(document: object) -> JobSpec:

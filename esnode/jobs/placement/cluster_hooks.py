@@ -28,3 +28,4 @@ class ClusterHooks:
     is_migrating: Callable[[Job], bool]
     peers_job_with_checkpoint: Callable[[JobSpec, Owner], Awaitable[str]]
     peer_groups: Callable[[], Awaitable[Sequence[Group]]]
+    first_unknown_job: Callable[[Sequence[str]], Awaitable[str]]

@@ -20,6 +20,7 @@ from esnode.base.text import counted
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.state import JobTable
+from esnode.jobs.placement.at_most_gate import AtMostGate
 from esnode.jobs.placement.decisions import QueueStanding
 from esnode.jobs.placement.machine import NodeName
 from esnode.jobs.placement.own_report import (
@@ -110,6 +111,7 @@ class ClusterQueue:
     own_turns: Mapping[JobId, Turn] = field(default_factory=dict)
     """The turns of this node's jobs, in order."""
     own_id: str = ""
+    at_most: AtMostGate = field(default_factory=AtMostGate)
     _places: Mapping[JobId, tuple[LocalGroup, int]] = field(default_factory=dict)
     _last_starts: tuple[tuple[str, float], ...] = ()
     _departures: list[tuple[float, str, Allocation]] = field(default_factory=list)
@@ -138,13 +140,15 @@ class ClusterQueue:
         rules = self.rules()
         # With a turn, a job in a hung folder would keep GPUs from the jobs behind it.
         left_out = frozenset(job.id for job in reserved).union(waiting_for_folders(job_table))
-        self._regroup(job_table, left_out, now)
+        self.at_most.update(job_table, reserved, (peer.report for peer in self.peers.values()), now)
+        self._regroup(job_table, left_out.union(self.at_most.reasons), now)
         self._pass_over_stalled(now)
         placed = {job.id: job for job in (*reserved, *job_table.held(*LIVE_PHASES))}
         report = msgspec.structs.replace(
             describe_capacity(machine, placed.values(), now, is_open=self.is_open()),
             last_starts=self._last_starts,
             outside_gpus=self.outside_gpus,
+            limited_jobs=self.at_most.listed,
             departures=self._describe_departures(now),
             groups=self._describe_groups(node, machine, rules, now),
         )
@@ -178,7 +182,8 @@ class ClusterQueue:
         if grouped_for == self._grouped_for:
             return
         self._grouped_for = grouped_for
-        queued = (job for job in job_table.held(Phase.QUEUED) if job.id not in left_out)
+        ready = (job for job in job_table.held(Phase.QUEUED) if not job.awaits_predecessors)
+        queued = (job for job in ready if job.id not in left_out)
         for job in job_table.held(Phase.HANDED, Phase.GONE):
             if job.id in self._places and (allocation := allocation_of(job, now)):
                 self._departures.append((now, job.to_node, allocation))
@@ -330,13 +335,17 @@ class ClusterQueue:
         return limit - self.plan.held_gpus.get(user, 0) - planned_count
 
     def why_limited(self) -> dict[JobId, str]:
-        """Return the jobs that their user's GPU limit keeps from starting, with the reason."""
-        reasons: dict[JobId, str] = {}
+        """Return the jobs that `at_most` or their user's GPU limit holds back, with the reason."""
+        reasons = dict(self.at_most.reasons)
         for group in self.groups.values() if self._rules.limits else ():
             if group.spec.gpu_count > self.gpus_left(group.user):
                 reason = self.limit_reason(group.user)
                 reasons |= {job.id: reason for job in group.jobs if not self.is_starting(job.id)}
         return reasons
+
+    def is_kept_out(self, job: Job) -> bool:
+        """Whether a queued job's own spec keeps it out of the order for now."""
+        return job.awaits_predecessors or job.id in self.at_most.reasons
 
     def limit_reason(self, user: str) -> str:
         """Return the pending reason of a job that its user's GPU limit holds back."""

@@ -159,7 +159,11 @@ class LocalScheduler:
     ) -> NodeCapacity | None:
         """Bring the cluster's order up to date, and return the node's capacity if that is known."""
         machine = None if snapshot is None else self.machine(job_table, snapshot, now)
-        promised = filter(None, map(job_table.get, self._preempting_nodes))
+        promised = [
+            job
+            for job in map(job_table.get, self._preempting_nodes)
+            if job and not self.queue.is_kept_out(job)
+        ]
         reserved = {job.id: job for job in promised if job.phase is Phase.QUEUED} | self.kept
         capacity = machine
         if snapshot is not None and machine is not None:
@@ -281,6 +285,8 @@ class LocalScheduler:
             alike = by_group.setdefault(place[0].key, []) if place else []
             if job.id in held_back:
                 candidates.waits[job.id] = (held_back[job.id],)
+            elif job.awaits_predecessors:
+                candidates.waits[job.id] = ("waits for other jobs",)
             elif (delay_seconds := retry_in_seconds(job, now)) > 0.0:
                 candidates.waits[job.id] = (f"retrying in {delay_seconds:.0f} s: {job.reason}",)
             elif len(alike) > len(machine.gpus) + RESERVATIONS_MAX:

@@ -108,3 +108,6 @@ class SpecDocument(TypedDict, total=False):
     interactive: bool
     notify: bool
     account: str
+    after: list[str]
+    after_any: list[str]
+    at_most: int

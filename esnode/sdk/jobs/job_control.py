@@ -59,6 +59,8 @@ class JobPlan(Plan):
     """The warnings about the spec itself, which are the last of `warnings`."""
     only_peer: str = ""
     """The only node that is known to be able to run the job, unless that is the queried node."""
+    predecessor_names: tuple[str, ...] = ()
+    """Of the jobs in `after` and `after_any`. A job that was given by its ID appears as that."""
 
     @property
     def uncertainty(self) -> str:
@@ -208,11 +210,13 @@ class HeldJobCancellation(StopPlan):
 def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool) -> JobPlan:
     """Validate a job and, unless `force`, check that some node could run it."""
     from esnode.jobs.model.ids import make_job_id
+    from esnode.sdk.jobs.predecessors import with_predecessor_ids
 
     try:
         job = spec if isinstance(spec, JobSpec) else submitted_spec(dict(spec))
     except SpecRefused as refused:
         raise InvalidRequest(*refused.lines) from None
+    job, predecessor_names = with_predecessor_ids(session, job)
     _check_size(job)
     job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
     notes = spec_notes(job)
@@ -224,6 +228,7 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
         job_id=job_id,
         spec=job,
         notes=notes,
+        predecessor_names=predecessor_names,
         only_peer=_only_peer(check) if check else "",
     )
 

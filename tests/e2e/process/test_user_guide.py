@@ -253,10 +253,11 @@ def kernel_process(kernel_id):
 @pytest.mark.slow
 @pytest.mark.parametrize("exit_code", [0, 1])
 def test_evaluation_follows_a_successful_training_after_a_logout(tmp_path, exit_code):
-    (commands,) = re.findall(r"(?m)^    id=\$\(.*\n.*\n.*\n", GUIDE.read_text())
+    (commands,) = re.findall(r"(?m)^    .* --name prep .*\n.*\n.*\n", GUIDE.read_text())
     (tmp_path / "train.py").write_text(
         f"import os, time\nwhile not os.path.exists('go'): time.sleep(0.1)\nexit({exit_code})"
     )
+    (tmp_path / "prep.py").touch()
     (tmp_path / "eval.py").write_text("open('report', 'w')")
     with running_agent(tmp_path, "--hardware", "simulated:h100x2") as agent:
         try:
@@ -264,17 +265,13 @@ def test_evaluation_follows_a_successful_training_after_a_logout(tmp_path, exit_
             assert run_script(commands, tmp_path, timeout_seconds=60) == 0  # which ends its session
             (tmp_path / "go").touch()
 
-            expected = {"train": "failed", "next": "failed"}
-            if not exit_code:
-                expected = dict.fromkeys(("train", "next", "eval"), "succeeded")
+            result = "failed" if exit_code else "succeeded"
+            expected = {"prep": "succeeded", "train": result, "eval": result}
             wait_until(
                 lambda: {job["name"]: job["state"] for job in jobs(agent).values()} == expected,
                 seconds=60,
                 why=str(expected),
             )
-            (waited,) = (job["id"] for job in jobs(agent).values() if job["name"] == "next")
-            log = (agent.state_dir / "jobs" / waited / "output.log").read_text()
-            assert f"): {expected['train']}, ended with code {exit_code}" in log
         finally:
             end_all(agent.state_dir)
     assert (tmp_path / "report").exists() is (not exit_code)

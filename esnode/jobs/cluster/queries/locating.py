@@ -11,6 +11,7 @@ from typing import Annotated
 import msgspec
 
 from cluster.base.ids import NodeId
+from cluster.migration.messages import printable
 from esnode.base.times import utc_text
 from esnode.federation.fanout import ask_all
 from esnode.federation.peers import MigrationPeers, PeerNode
@@ -98,6 +99,14 @@ async def locate(
         "jobs": [_describe(record, node) for node, record in matches],
         "unreachable": unreachable,
     }
+
+
+async def find_name(peers: MigrationPeers, job_id: str) -> str:
+    """Return the name of a job on another node; empty if no peer knows it."""
+    replies, _ = await ask_all(peers, peers.others(), LOCATE, job_id.encode(), list[JobRecord])
+    return next(
+        (printable(job.name) for _, jobs in replies for job in jobs if job.id == job_id), ""
+    )
 
 
 def _describe(record: JobRecord, node: PeerNode) -> JobLocation:

@@ -257,6 +257,8 @@ class ClusterScheduler:
 
     def wait_reason(self, job: Job, local_reason: str) -> str:
         """Return why no node starts a queued job; empty if one can, or only this node counts."""
+        if self.queue.is_kept_out(job):
+            return ""
         if reason := self._searched_wait_reason(job, local_reason):
             return reason
         # A job far back in the queue makes no search, and this node's GPUs are not its only ones.
@@ -474,6 +476,7 @@ class ClusterScheduler:
     def _may_leave(self, job: Job) -> bool:
         return (
             not self._has_just_arrived(job)
+            and not self.queue.is_kept_out(job)
             and original_of(job, self.work.job_table) is None
             and not self.outbound.refusal_reason(job)
         )
@@ -505,7 +508,7 @@ class ClusterScheduler:
         ends after `FIRST_LOOK_SECONDS`.
         """
         assert job.spec is not None
-        if not job.spec.patience_seconds:
+        if not job.spec.patience_seconds or self.queue.is_kept_out(job):
             return False
         search_state = self._sought.get(job.id)
         now = self.unix_clock()

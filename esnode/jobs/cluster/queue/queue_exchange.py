@@ -107,10 +107,14 @@ class QueueExchange:
 
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return the jobs that must not start before the peers' queues are known."""
-        groups = self.scheduler.queue.groups.values()
-        if not groups or self.is_informed():
+        queue = self.scheduler.queue
+        if not queue.report.has_waiting_jobs or self.is_informed():
             return {}
-        return {job.id: ASKING for group in groups for job in group.jobs if not job.from_node}
+        jobs = [job for group in queue.groups.values() for job in group.jobs if not job.from_node]
+        jobs += (
+            job for job in self.work.job_table.held(Phase.QUEUED) if job.spec and job.spec.at_most
+        )
+        return {job.id: ASKING for job in jobs}
 
     def is_informed(self) -> bool:
         """Whether the plan covers the peers' queues, as far as they answer."""
@@ -246,9 +250,9 @@ class QueueExchange:
         if queue.report != self._report:
             self._report = queue.report
             self._version = Version(self._version.run, self._version.sequence + 1)
-        if queue.groups and self._waiting_since is None:
+        if queue.report.has_waiting_jobs and self._waiting_since is None:
             self._waiting_since = self.clock()
-        elif not queue.groups and self._waiting_since is not None:
+        elif not queue.report.has_waiting_jobs and self._waiting_since is not None:
             self._waiting_since = None
             self._informed.set()
             self._informed = trio.Event()
@@ -259,7 +263,7 @@ class QueueExchange:
         return since is not None and link.received_at >= since and not link.has_failed
 
     def _is_subscribed(self, link: _Link) -> bool:
-        has_queue = link.report is not None and bool(link.report.groups)
+        has_queue = link.report is not None and link.report.has_waiting_jobs
         return has_queue and self.clock() - link.received_at < _SUBSCRIPTION_SECONDS
 
     def _is_due(self, node_id: NodeId, link: _Link, partner_count: int) -> bool:

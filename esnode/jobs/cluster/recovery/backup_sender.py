@@ -48,6 +48,7 @@ from esnode.jobs.manager import LONG_QUEUE_COUNT, WorkloadManager
 from esnode.jobs.migration.job_wire import JobTooLarge, encode_job
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
+from esnode.jobs.model.predecessors import predecessors_of
 from esnode.jobs.model.records import TERMINAL_PURPOSES
 from esnode.jobs.process.runnable import named_paths
 from esnode.model.job_states import OWNED_PHASES, Phase
@@ -85,7 +86,8 @@ class _Sent:
     backup: JobBackup
     """Without the spec."""
     time_limit_seconds: float | None = None
-    """Of the spec that was sent."""
+    """Of the spec that was sent, as is `predecessor_count`."""
+    predecessor_count: int | None = None
     holder: NodeId | None = None
     reason: str = ""
     """Why no peer holds the spec; empty if one does."""
@@ -436,6 +438,8 @@ class BackupSender:
             job.spec.time_limit_seconds,
         ):
             return True
+        if sent.predecessor_count not in (None, len(predecessors_of(job.spec))):
+            return True  # a recovered job must not wait for a job that has since expired
         has_new_peers = bool(present - sent.present)
         is_changed = sent.holder not in present if sent.holder else has_new_peers
         may_leave_rack = sent.holder not in remote and bool(remote - sent.present)
@@ -537,6 +541,7 @@ class BackupSender:
         return _Sent(
             backup=backup.public(),
             time_limit_seconds=job.spec.time_limit_seconds if job.spec else None,
+            predecessor_count=len(predecessors_of(job.spec)),
             holder=holder,
             reason=reason,
             informed=frozenset(informed),

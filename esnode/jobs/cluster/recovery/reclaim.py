@@ -79,6 +79,8 @@ class PeerJobRecord:
     is_busy: bool = False
     """The node is taking the job, or is still killing a superseded copy."""
     is_cancelled: bool = False
+    is_final: bool = False
+    """The job was stopped or interrupted, and cannot be resumed. Agents before 0.12.0 omit this."""
 
 
 def has_superseded(record: PeerJobRecord, command: Reclaim) -> bool:
@@ -189,6 +191,13 @@ class OwnershipMonitor:
                 names = [read_job(job) for job in jobs if isinstance(job, str)]
             case _:
                 raise Malformed("malformed job ownership request")
+        return encode_document((_FORMAT, self._rows(names)))
+
+    def own_records(self, jobs: Sequence[str]) -> list[PeerJobRecord]:
+        """Return this node's records of the jobs, also outside a cluster."""
+        return list(map(_read_row, self._rows(jobs)))
+
+    def _rows(self, names: Sequence[str]) -> tuple[Value, ...]:
         reclaimed = self.peers.operator_commands().reclaimed
         rows: list[Value] = []
         for name in names:
@@ -204,8 +213,10 @@ class OwnershipMonitor:
                 )
                 if job is not None and job.is_cancelled:
                     more = (*(more or ("", False)), True)
+                elif job is not None and _is_stopped_for_good(job):
+                    more = (*(more or ("", False)), False, True)
                 rows.append((name, epoch, phase, reclaimed_epoch, *outcome, *more))
-        return encode_document((_FORMAT, tuple(rows)))
+        return tuple(rows)
 
     def _is_busy(self, name: str, job: Job | None) -> bool:
         if name in self._busy or (job is not None and job.id in self.work.runners):
@@ -459,6 +470,10 @@ class OwnershipMonitor:
         return True
 
 
+def _is_stopped_for_good(job: Job) -> bool:
+    return job.result in (Result.STOPPED, Result.INTERRUPTED) and not job.is_resumable
+
+
 def _outcome(job: Job | None, include_reason: bool) -> tuple[str, str, str]:
     """Return destination, result and reason; reasons would overflow a multi-job response."""
     if job is None:
@@ -485,7 +500,7 @@ def _read(data: bytes) -> tuple[PeerJobRecord, ...]:
 def _read_row(row: object) -> PeerJobRecord:
     match row:
         # `more` holds the optional fields: the destination, result and reason, and
-        # then the reclaim's target, `is_busy` and `is_cancelled`.
+        # then the reclaim's target, `is_busy`, `is_cancelled` and `is_final`.
         case (str() as job, int() as epoch, str() as phase, int() as reclaimed_epoch, *more):
             to_node, result, reason = _read_outcome(more)
             return PeerJobRecord(
@@ -499,6 +514,7 @@ def _read_row(row: object) -> PeerJobRecord:
                 reclaimed_to=more[3] if len(more) > 3 and isinstance(more[3], str) else "",
                 is_busy=len(more) > 4 and more[4] is True,
                 is_cancelled=len(more) > 5 and more[5] is True,
+                is_final=len(more) > 6 and more[6] is True,
             )
         case _:
             raise Malformed("malformed job ownership entry")

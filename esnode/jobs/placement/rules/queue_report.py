@@ -20,6 +20,7 @@ LISTED_JOBS_MAX = 128
 """Of all groups together."""
 RUNNING_MAX = 128
 USERS_MAX = 64
+LIMITED_JOBS_MAX = 128
 DEPARTURES_MAX = 32
 TEXT_CHARACTERS_MAX = 64
 REPORT_BYTES_MAX = 56 * 1024
@@ -79,6 +80,19 @@ class Allocation(msgspec.Struct, frozen=True, array_like=True):
     memory_bytes: _Bytes = 0
 
 
+class LimitedJob(msgspec.Struct, frozen=True, array_like=True):
+    """A running or waiting job with `at_most`. It need not have GPUs."""
+
+    job: _Text
+    user: _Text
+    at_most: _Count
+    priority: _Priority
+    since_seconds: _Seconds
+    is_running: bool = False
+    is_reserved: bool = False
+    """Some node keeps resources for the job."""
+
+
 class QueueReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One node's part of the cluster's queue. Times are seconds of the node's Unix clock."""
 
@@ -104,6 +118,12 @@ class QueueReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         tuple[tuple[_Text, _Count], ...], msgspec.Meta(max_length=USERS_MAX)
     ] = ()
     """The GPUs that each user occupies outside the queue."""
+    limited_jobs: Annotated[tuple[LimitedJob, ...], msgspec.Meta(max_length=LIMITED_JOBS_MAX)] = ()
+
+    @property
+    def has_waiting_jobs(self) -> bool:
+        """Whether the node has jobs whose start depends on its peers' reports."""
+        return bool(self.groups) or not all(job.is_running for job in self.limited_jobs)
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True):

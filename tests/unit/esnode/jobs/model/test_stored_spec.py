@@ -20,6 +20,9 @@ EXAMPLES = {
     "JOB_NOTIFY_FOR_ESNODE": "true",
     "JOB_ACCOUNT_FOR_ESNODE": "domain users",
     "JOB_INTERACTIVE_FOR_ESNODE": "true",
+    "JOB_AFTER_FOR_ESNODE": "01aaaaaaaaaaaaaaaaaaaaaaaa,01bbbbbbbbbbbbbbbbbbbbbbbb",
+    "JOB_AFTER_ANY_FOR_ESNODE": "01aaaaaaaaaaaaaaaaaaaaaaaa",
+    "JOB_AT_MOST_FOR_ESNODE": "3",
     "JOB_LOG_COPY_FOR_ESNODE": "/logs/%j.out",
 }
 STORED = {key.stored_as: key for key in KEYS.values() if key.stored_as}

@@ -49,8 +49,8 @@ def test_time_limit_accepts_slurm_spellings(text, seconds):
     [("time_limit: 30", "write 30m"), ("time_limit: 1:30", "is ambiguous"),
      ("time_limit: -1h", "time_limit"), ("time_limit: [1h]", "time_limit"),
      ("time_limit: 9999d", "ten years"), ("time: 1h", "use `time_limit"),
-     ("nodes: 2", "Slurm or Kubernetes"), ("array: 1-9", "Slurm or Kubernetes"),
-     ("dependency: a", "Slurm or Kubernetes"), ("nodes: [n1]", "placement")],
+     ("nodes: 2", "Slurm or Kubernetes"), ("array: 1-9", "--each"),
+     ("dependency: a", "after:"), ("nodes: [n1]", "placement")],
 )  # fmt: skip
 def test_ambiguous_or_unsupported_field_is_refused(text, error):
     with pytest.raises(SpecRefused, match=error):

@@ -1,0 +1,59 @@
+"""Reads the file of ``esnode job submit --each``, which has one command on each line."""
+
+import re
+import shlex
+from typing import NamedTuple
+
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.inputs.files import read_file
+from esnode.jobs.model.spec_values import PREDECESSORS_MAX, WORD_CHARACTERS_MAX
+
+COMMANDS_MAX = PREDECESSORS_MAX
+"""So that one job can wait for a whole sweep."""
+FILE_BYTES_MAX = 1024**2
+_TOKEN = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|(?<!\S)#.*|.""")
+"""An escaped character, a quoted string, a comment, or any other character."""
+_SHELL_CHARACTERS = frozenset("|&;<>()$`*?[{~")
+_SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
+
+
+class ListedCommand(NamedTuple):
+    """A command, and its line in the file."""
+
+    line_number: int
+    words: tuple[str, ...]
+    shell_text: str
+    """What bash runs; empty if the command needs no shell."""
+
+
+def read_commands(file: str) -> list[ListedCommand]:
+    """Return the commands, without blank lines and comments. Raises `BadDocument`."""
+    lines = enumerate(read_file(file, FILE_BYTES_MAX).split("\n"), 1)
+    commands = [command for number, line in lines if (command := _parse(number, line.strip()))]
+    if not commands:
+        raise BadDocument("has no command; write one on each line")
+    if len(commands) > COMMANDS_MAX:
+        raise BadDocument(
+            f"has {len(commands):,} commands, and at most {COMMANDS_MAX:,} are allowed; split it"
+        )
+    return commands
+
+
+def _parse(number: int, line: str) -> ListedCommand | None:
+    """Use a shell only where the line needs one, so that other jobs equal those after ``--``."""
+    if len(line) > WORD_CHARACTERS_MAX:
+        raise BadDocument(f"line {number} has more than {WORD_CHARACTERS_MAX:,} characters")
+    tokens = [token for token in _TOKEN.findall(line) if token == "#" or token[0] != "#"]
+    text = "".join(tokens).strip()
+    if not text:
+        return None
+    if not text.replace("\t", " ").isprintable():
+        raise BadDocument(f"line {number} has a control character or an unusual space; remove it")
+    if "\\" in tokens:
+        raise BadDocument(f"line {number} ends with a backslash; write each command on one line")
+    if "'" in tokens or '"' in tokens:
+        raise BadDocument(f"line {number} has a quotation mark that is not closed")
+    has_expansion = any(token[0] == '"' and ("$" in token or "`" in token) for token in tokens)
+    if has_expansion or _SHELL_START.match(text) or not _SHELL_CHARACTERS.isdisjoint(tokens):
+        return ListedCommand(number, ("bash", "-c", text), text)
+    return ListedCommand(number, tuple(shlex.split(text)), "")

@@ -1,0 +1,203 @@
+"""``esnode job submit --each``: checks every command of a file, then submits one job for each."""
+
+import contextlib
+import io
+import math
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import PurePath
+from typing import TYPE_CHECKING, cast
+
+import click
+
+from cluster.base.structs import replace
+from esnode.base.inputs.errors import BadDocument
+from esnode.base.text import counted
+from esnode.cli.jobs.client import fetch_job
+from esnode.cli.jobs.command_list import ListedCommand, read_commands
+from esnode.cli.jobs.submission import result_warnings, shell_notes, spec_of_command
+from esnode.cli.jobs.submit_options import SubmitOptions
+from esnode.cli.jobs.summary import summary_line, waiting_line
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.forwarding import forwarding_session
+from esnode.cli.shared.interrupts import message_on_interrupt
+from esnode.cli.shared.plans import open_operator
+from esnode.cli.shared.text import echo
+from esnode.jobs.model.caller import caller_process
+from esnode.jobs.model.conflicts import checkpoint_directory
+from esnode.jobs.model.program import default_name
+from esnode.jobs.model.spec import JobSpec
+from esnode.model.documents.jobs import JobDocument
+from esnode.model.job_states import JobState
+from esnode.sdk.base.errors import Rejected
+from esnode.sdk.base.session import Session
+from esnode.sdk.jobs.job_control import JobPlan
+from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
+from esnode.views.text.jobs import format_state
+from esnode.views.text.text import one_line
+
+if TYPE_CHECKING:
+    from esnode.sdk.operator import Operator
+
+_NONE_SUBMITTED = "No job was submitted."
+_STEM_CHARACTERS_MAX = 58
+"""Leaves room in a name for the job's number."""
+
+
+def check_options(given: SubmitOptions, *, has_job: bool, as_json: bool) -> None:
+    """Exit with a usage error if the rest of the command line does not suit many jobs."""
+    if has_job:
+        advice = "Each line of its file is a whole command, so give no other command or job file"
+        fail(f"--each takes only options. {advice}.", code=EXIT_USAGE)
+    if given.get("interactive"):
+        fail("--each cannot be combined with --interactive. Remove one.", code=EXIT_USAGE)
+    if as_json:
+        fail("--each prints no JSON. Use --parsable for the jobs' IDs.", code=EXIT_USAGE)
+
+
+def submit_each(
+    ctx: click.Context,
+    file: str,
+    given: SubmitOptions,
+    socket_path: str | None,
+    *,
+    is_waiting: bool,
+    is_parsable: bool,
+) -> None:
+    """Submit the commands of a file, with the same options and numbered names."""
+    source = "standard input" if file == "-" else file
+    try:
+        commands = read_commands(file)
+    except BadDocument as error:
+        fail(f"{source}: {error}. {_NONE_SUBMITTED}", code=EXIT_USAGE)
+    stem = given["name"] or default_name("job" if file == "-" else PurePath(file).stem)
+    if not given["name"]:
+        stem = stem[:_STEM_CHARACTERS_MAX]
+    specs = _build_specs(source, commands, stem, given)
+    operator = open_operator(ctx, {"socket_path": socket_path})
+    plans = list(_plan(operator, source, commands, specs, force=given.get("is_forced", False)))
+    documents = _submit(operator, source, commands, plans, is_parsable=is_parsable)
+
+    first, endpoint = plans[0], operator.agent.endpoint
+    _print_once(
+        f"{'note' if line in plan.notes else 'warning'}: {line}"
+        for plan in plans
+        for line in plan.warnings
+    )
+    _print_once(f"note: {line}" for line in shell_notes(ctx, first.spec, given))
+    warnings = result_warnings(ctx, first.spec, endpoint, documents[0])
+    warnings += filter(None, [documents[0].get("memory_limit_warning")])
+    _print_once(f"warning: {line}" for line in warnings)
+    has_chosen_gpus = given["gpus"] is not None
+    _print_once([summary_line(first.spec, documents[0], has_chosen_gpus=has_chosen_gpus)])
+    if first.predecessor_names:
+        _print_once([waiting_line("each job", first.predecessor_names)])
+    names = " to ".join(dict.fromkeys((specs[0].name, specs[-1].name)))
+    echo(f"submitted {counted(len(specs), 'job')}: {names}", err=is_parsable)
+    if is_waiting:
+        with message_on_interrupt(f"the jobs continue; see `esnode job wait '{stem}-*'`"):
+            _wait(forwarding_session(ctx, endpoint), documents, is_parsable=is_parsable)
+
+
+def _print_once(lines: Iterable[str]) -> None:
+    for line in dict.fromkeys(lines):
+        echo(one_line(line), err=True)
+
+
+def _build_specs(
+    source: str, commands: Sequence[ListedCommand], stem: str, given: SubmitOptions
+) -> list[JobSpec]:
+    """Exit at the first invalid command. Print the notes, which most commands share, only once."""
+    specs = []
+    notes: list[str] = []
+    for number, command in enumerate(commands, 1):
+        where = f"{source}, line {command.line_number}"
+        if problem := _syntax_error(command.shell_text):
+            fail(f"{where}: {problem}. {_NONE_SUBMITTED}", code=EXIT_USAGE)
+        printed = io.StringIO()
+        try:
+            with contextlib.redirect_stderr(printed):
+                specs.append(spec_of_command(command.words, {**given, "name": f"{stem}-{number}"}))
+        except SystemExit:
+            _print_once([*printed.getvalue().splitlines(), f"That is {where}. {_NONE_SUBMITTED}"])
+            raise
+        notes += printed.getvalue().splitlines()
+    needs_own = caller_process(dict(specs[0].environment)).needs_own_checkpoint
+    if len(specs) > 1 and needs_own and (directory := checkpoint_directory(specs[0])):
+        advice = "Add --private-workdir, or `--workdir .` if each run has its own files in it"
+        fail(f"--each: all jobs would resume from {directory}. {advice}.", code=EXIT_USAGE)
+    _print_once(notes)
+    return specs
+
+
+def _syntax_error(shell_text: str) -> str:
+    """Let bash parse a command without running it; return its complaint, if any."""
+    if not shell_text or not (bash := shutil.which("bash")):
+        return ""
+    parsed = subprocess.run(
+        [bash, "-n"], input=shell_text, capture_output=True, text=True, check=False
+    )
+    return parsed.stderr.partition("\n")[0].rpartition(": ")[2] if parsed.returncode else ""
+
+
+def _plan(
+    operator: "Operator",
+    source: str,
+    commands: Sequence[ListedCommand],
+    specs: Sequence[JobSpec],
+    *,
+    force: bool,
+) -> Iterator[JobPlan]:
+    """Select the predecessors once, and ask the nodes once for each program and set of paths."""
+    checked: set[tuple[object, ...]] = set()
+    first = None
+    for command, own_spec in zip(commands, specs, strict=True):
+        spec = own_spec
+        if first is not None:
+            spec = replace(spec, after=first.spec.after, after_any=first.spec.after_any)
+        needs = spec.workdir, spec.command[0], *(word for word in spec.command if "/" in word)
+        try:
+            plan = operator.plan_job(spec, force=force or needs in checked)
+        except Rejected:
+            echo(f"{source}, line {command.line_number} is refused. {_NONE_SUBMITTED}", err=True)
+            raise
+        checked.add(needs)
+        first = first or plan
+        yield plan
+
+
+def _submit(
+    operator: "Operator",
+    source: str,
+    commands: Sequence[ListedCommand],
+    plans: Sequence[JobPlan],
+    *,
+    is_parsable: bool,
+) -> list[JobDocument]:
+    """Submit in order. If that ends early, say from which line the user must continue."""
+    documents: list[JobDocument] = []
+    try:
+        for plan in plans:
+            with message_on_interrupt(plan.uncertainty):
+                documents.append(cast("JobDocument", operator.apply(plan).document))
+            if is_parsable:
+                echo(plan.job_id)
+    finally:
+        if 0 < len(documents) < len(plans):
+            line_number = commands[len(documents)].line_number
+            done = f"Only {len(documents):,} of {len(plans):,} jobs were submitted"
+            echo(f"{done}: those before line {line_number} of {source}.", err=True)
+    return documents
+
+
+def _wait(session: Session, documents: Sequence[JobDocument], *, is_parsable: bool) -> None:
+    watches = [JobWatch(session, session.endpoint, job, fetch_job) for job in documents]
+    have_all_succeeded = True
+    for job in ended_jobs(watches, math.inf, lambda watch: None):
+        outcome = one_line(format_state(job, "{}, {}"))
+        echo(f"{job['name']} ({job['id']}): {outcome}", err=is_parsable)
+        have_all_succeeded &= job["result"] == JobState.SUCCEEDED
+    if not have_all_succeeded:
+        sys.exit(EXIT_DEGRADED)

@@ -1,0 +1,227 @@
+"""Follows the predecessors of this node's queued jobs on all nodes, and persists their outcomes.
+
+Invariant: a job stops waiting only on the record of its predecessor's owner, on an operator's
+cancellation, or once every node has long reported that it does not have the predecessor.
+
+The waiting job's node asks, and no other node keeps any state. A job that is moved or recovered is
+therefore followed by its new node, and its predecessor may run on an older agent.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import field
+
+import structlog
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.migration.cancellation import is_cancellation
+from esnode.base.beat import until_snapshot
+from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.jobs.cluster.queue.predecessor_outcomes import (
+    CANCELLED,
+    Finding,
+    Outcome,
+    finding_of,
+    owner_of,
+)
+from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor, PeerJobRecord
+from esnode.jobs.cluster.recovery.recovery import HeldBackup
+from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.predecessors import predecessors_of
+from esnode.jobs.model.records import AnyRecord, Ended, PredecessorsEnded, Result
+from esnode.model.job_states import Phase
+
+log = structlog.get_logger("esnode.jobs")
+
+_POLL_SECONDS = 1.0
+_REQUESTS_PER_SECOND_MAX = 8
+_LOST_SECONDS = 60.0
+"""A job that moves, is being recovered, or whose agent is starting, is briefly on no node."""
+_RESUME_SECONDS = 10.0
+"""A resumed job does not fail again this soon, so a pipeline can be resumed in any order."""
+
+_Records = Mapping[NodeId | None, PeerJobRecord]
+"""Of one job, by node. None is this node."""
+
+
+@dataclass(slots=True, kw_only=True)
+class _Predecessor:
+    name: str = ""
+    finding: Finding | None = None
+    owner: tuple[NodeId | None, ...] = ()
+    """The only node that needs asking, once that is known."""
+    missing_since: float | None = None
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class PredecessorWatch:
+    """`run` releases or fails the waiting jobs, and `why_waiting` explains the others."""
+
+    work: WorkloadManager
+    ownership: OwnershipMonitor
+    roster: Callable[[], Sequence[PeerNode]]
+    held_jobs: Callable[[Collection[NodeId]], Awaitable[list[HeldBackup]]]
+    """Returns the backups of the jobs on these nodes and on removed nodes."""
+    find_name: Callable[[str], Awaitable[str]]
+    """Asks the peers for the name of a job; empty if none knows it."""
+    clock: Callable[[], float]
+    _known: dict[str, _Predecessor] = field(default_factory=dict)
+    _woken: trio.Event = field(default_factory=trio.Event)
+
+    def wake(self) -> None:
+        """Handle a local job event."""
+        self._woken.set()
+
+    def why_waiting(self) -> dict[JobId, str]:
+        """Return the jobs that wait for other jobs, with the reason."""
+        return {job.id: self._reason(job) for job in self._waiting()}
+
+    async def first_unknown(self, job_ids: Sequence[str]) -> str:
+        """Return a job of which no node that answers has a record; empty if there is none."""
+        remote = [job for job in job_ids if self.work.job_table.get(JobId(job)) is None]
+        records, _ = await self._ask(self._members() if remote else (), remote)
+        return next((job for job in remote if not records[job]), "")
+
+    async def run(self) -> None:
+        """Follow the predecessors until cancelled."""
+        await self.work.started.wait()
+        while True:
+            self._woken = trio.Event()
+            try:
+                asked_count = await self._check()
+            except Exception:  # a full disk or one bad response must not end the agent
+                log.exception("predecessors_not_checked")
+                asked_count = 10 * _REQUESTS_PER_SECOND_MAX
+            await trio.sleep((1 + asked_count) / _REQUESTS_PER_SECOND_MAX)
+            with until_snapshot(_POLL_SECONDS):
+                await self._woken.wait()
+
+    def _waiting(self) -> list[Job]:
+        return [job for job in self.work.job_table.held(Phase.QUEUED) if job.awaits_predecessors]
+
+    def _members(self) -> list[PeerNode]:
+        return [peer for peer in self.roster() if not peer.has_left]
+
+    async def _check(self) -> int:
+        """Bring every finding up to date and act on it; return how many peers were asked."""
+        wanted = (other for job in self._waiting() for other in predecessors_of(job.spec))
+        self._known = {job: self._known.get(job) or _Predecessor() for job in wanted}
+        if not self._known:
+            return 0
+        peers = self._members()
+        is_search = not all(known.owner for known in self._known.values())
+        if not is_search:
+            owners = {node for known in self._known.values() for node in known.owner}
+            peers = [peer for peer in peers if peer.node_id in owners]
+        records, silent = await self._ask(peers, list(self._known))
+        for job_id, known in self._known.items():
+            known.owner = owner_of(records[job_id])
+        is_any_missing = is_search and not all(known.owner for known in self._known.values())
+        backups = await self.held_jobs(()) if is_any_missing and not silent else ()
+        stranded = {held.backup.job: held.backup.node_name for held in backups}
+        for job_id, known in self._known.items():
+            known.finding = self._judge(job_id, records[job_id], silent, stranded.get(job_id))
+        for job_id in {self._shown_predecessor(job) for job in self._waiting()}:
+            await self._look_up_name(job_id)
+        if any(map(self._record_for, self._waiting())):
+            await self.work.change_queued(self._record_for)
+        return len(peers)
+
+    async def _ask(
+        self, peers: Sequence[PeerNode], job_ids: Sequence[str]
+    ) -> tuple[dict[str, dict[NodeId | None, PeerJobRecord]], list[str]]:
+        """Return each job's records, and the names of the nodes that did not answer."""
+        records: dict[str, dict[NodeId | None, PeerJobRecord]] = {job: {} for job in job_ids}
+        cluster = self.ownership.peers
+        silent = ["the other nodes"] if cluster.own() is None and cluster.has_others() else []
+        replies = await self.ownership.records_of(peers, job_ids) if peers else {}
+        for peer in peers:
+            rows = replies[peer.node_id]
+            if not isinstance(rows, PeerRequestFailed):
+                for job_id in rows.keys() & records.keys():
+                    records[job_id][peer.node_id] = rows[job_id]
+            elif not rows.is_refused:  # an agent that runs no jobs refuses
+                silent.append(peer.name)
+        for row in self.ownership.own_records(job_ids):
+            records[row.job][None] = row
+        return records, silent
+
+    def _judge(
+        self, job_id: str, records: _Records, silent: Sequence[str], removed_node: str | None
+    ) -> Finding:
+        known = self._known[job_id]
+        missing_since, known.missing_since = known.missing_since, None
+        if is_cancellation(self.ownership.peers.operator_commands().reclaimed.get(job_id)):
+            return CANCELLED
+        if known.owner:
+            return finding_of(records[known.owner[0]])
+        if silent:
+            return Finding(Outcome.OPEN, f"is on no node that answers; no answer from {silent[0]}")
+        if removed_node is not None:
+            advice = "an operator must recover or cancel that job"
+            return Finding(Outcome.OPEN, f"was on the removed node {removed_node}; {advice}")
+        if any(record.phase == Phase.HANDED for record in records.values()):
+            return Finding(Outcome.OPEN, "is migrating")
+        known.missing_since = self.clock() if missing_since is None else missing_since
+        if self.clock() - known.missing_since < _LOST_SECONDS:
+            return Finding(Outcome.OPEN, "is being searched for on all nodes")
+        return Finding(Outcome.UNSUCCESSFUL, "has expired or was lost with its node")
+
+    async def _look_up_name(self, job_id: str) -> None:
+        known = self._known.get(job_id)
+        if known is None or known.name:
+            return
+        if job := self.work.job_table.get(JobId(job_id)):
+            known.name = job.name
+        elif known.owner:
+            known.name = await self.find_name(job_id)
+
+    def _outcome(self, job_id: str) -> Outcome:
+        known = self._known.get(job_id)
+        return known.finding.outcome if known and known.finding else Outcome.OPEN
+
+    def _obstacle(self, job: Job) -> str:
+        """Return a predecessor whose success the job needs in vain; empty if there is none."""
+        needed = job.spec.after if job.spec else ()
+        return next((other for other in needed if self._outcome(other) is Outcome.UNSUCCESSFUL), "")
+
+    def _shown_predecessor(self, job: Job) -> str:
+        predecessors = predecessors_of(job.spec)
+        unfinished = (other for other in predecessors if self._outcome(other) is Outcome.OPEN)
+        return self._obstacle(job) or next(unfinished, predecessors[0])
+
+    def _describe(self, job_id: str) -> str:
+        known = self._known.get(job_id) or _Predecessor()
+        label = f"{known.name} ({job_id})" if known.name else f"job {job_id}"
+        return f"{label}, which {known.finding.text}" if known.finding else label
+
+    def _reason(self, job: Job) -> str:
+        count = len(predecessors_of(job.spec))
+        among = "" if count == 1 else f"{count} jobs, such as "
+        return f"waits for {among}{self._describe(self._shown_predecessor(job))}"
+
+    def _record_for(self, job: Job) -> AnyRecord | None:
+        """Return the record that fails a queued job or stores new outcomes; None if neither."""
+        # During a migration, the destination already has the spec, and will check by itself.
+        if not job.awaits_predecessors or self.work.deps.is_migrating(job):
+            return None
+        now = self.work.unix_now()
+        if obstacle := self._obstacle(job):
+            if job.resumes_count and abs(now - (job.requeued_unix_seconds or 0)) < _RESUME_SECONDS:
+                return None
+            return Ended(
+                job=job.id,
+                epoch=job.epoch,
+                at_unix_seconds=now,
+                result=Result.FAILED,
+                reason=f"not started: it needs the success of {self._describe(obstacle)}",
+            )
+        ended = [one for one in predecessors_of(job.spec) if self._outcome(one) is not Outcome.OPEN]
+        if not ended:
+            return None
+        return PredecessorsEnded(
+            job=job.id, epoch=job.came_epoch, at_unix_seconds=now, predecessors=tuple(ended)
+        )

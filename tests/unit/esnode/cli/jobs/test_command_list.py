@@ -1,0 +1,50 @@
+"""The file of `job submit --each`."""
+
+import pytest
+
+from esnode.base.inputs.errors import BadDocument
+from esnode.cli.jobs.command_list import read_commands
+
+CLEAN = "python a.py --lr 0.1\npython a.py --tag 'x #y' a#b\n"
+WORDS = [("python", "a.py", "--lr", "0.1"), ("python", "a.py", "--tag", "x #y", "a#b")]
+
+
+def words_of(tmp_path, data):
+    (tmp_path / "runs").write_bytes(data)
+    return [command.words for command in read_commands(str(tmp_path / "runs"))]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        CLEAN.encode(),
+        CLEAN.rstrip().encode(),
+        CLEAN.replace("\n", "\r\n").encode("utf-8-sig"),
+        CLEAN.replace("\n", "\r\n").encode("utf-16"),
+        ("#!/bin/sh\n\n  # it's a sweep\n" + CLEAN.replace("\n", "\t# don't; $x\n \n")).encode(),
+    ],
+)
+def test_a_file_as_people_save_it_gives_the_same_commands(tmp_path, data):
+    assert words_of(tmp_path, data) == WORDS
+
+
+@pytest.mark.parametrize("line", ["a > out", "a && b", "X=1 a", 'a "$HOME"', "a *.csv", "a ~/x"])
+def test_a_line_with_shell_syntax_runs_in_bash(tmp_path, line):
+    assert words_of(tmp_path, line.encode()) == [("bash", "-c", line)]
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("# nothing\n\n", "has no command"),
+        ("a\n\nb 'c\n", "line 3 has a quotation mark"),
+        ("a \\\n  b\n", "line 1 ends with a backslash"),
+        ("a\nb\x00c\n", "line 2 has a control character"),
+        ("a\n" * 1001, "at most 1,000"),
+        ("a" * 32_001, "line 1 has more than 32,000"),
+    ],
+    ids=range(6),
+)
+def test_a_bad_file_gets_one_error(tmp_path, text, error):
+    with pytest.raises(BadDocument, match=error):
+        words_of(tmp_path, text.encode())
