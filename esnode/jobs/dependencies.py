@@ -85,7 +85,7 @@ class WorkloadDependencies:
     """Restores a migrated checkpoint before the job starts; raises `AdapterFailed`."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = none_left
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
-    other_work_on_gpus: Callable[[Collection[str]], Awaitable[str]] = no_other_work
+    other_work_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = no_other_work
     """Names a process that still works on these GPUs; empty if none does."""
     why_no_memory_limit: Callable[[], str] = lambda: ""
     """Why this node cannot enforce memory limits; empty if it can."""

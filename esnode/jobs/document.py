@@ -28,6 +28,7 @@ from esnode.jobs.model.checkpoint_evidence import (
     split_summary,
 )
 from esnode.jobs.model.container_command import container_command
+from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import Result
 from esnode.jobs.model.resume_verdict import ResumeVerdict, resume_verdict, stored_verdict
@@ -70,6 +71,8 @@ class JobView:
     """The energy of the current attempt; `job` holds the total of the earlier attempts."""
     run_tokens: float | None = None
     """The tokens of the current attempt, likewise."""
+    run_gpu_use: GpuUseTotals | None = None
+    """The GPU use of the current attempt, likewise."""
     served: ServedModels | None = None
     """For an inference server, its engine and the models that it serves."""
     backup_node: str = ""
@@ -86,6 +89,12 @@ class JobView:
     """The place in the cluster's queue of a job that waits for GPUs."""
     time_left_seconds: int | None = None
     """The run time until an unfinished job's limit."""
+
+    @property
+    def gpu_use(self) -> GpuUseTotals:
+        """The GPU use of all attempts."""
+        current = self.run_gpu_use if self.job.is_live else None
+        return combined_use(self.job.gpu_use, current) or GpuUseTotals()
 
 
 def state_word(view: JobView) -> str:
@@ -164,6 +173,8 @@ def summarize(view: JobView) -> JobSummary:
         "has_own_limit": job.is_live and bool(view.power_limit_status),
         "power_limit_status": view.power_limit_status or None,
         "energy_joules": energy,
+        "mean_gpu_utilization_ratio": view.gpu_use.utilization_ratio,
+        "peak_gpu_memory_bytes": view.gpu_use.peak_memory_bytes,
         "tokens": tokens,
         "tokens_per_joule": tokens / energy if tokens is not None and energy else None,
         "training": None if view.training is None else describe_steps(view.training),

@@ -26,6 +26,7 @@ from esnode.jobs.dependencies import JobRefused, WorkloadDependencies
 from esnode.jobs.document import JobView, stop_loss
 from esnode.jobs.inventory.current import Inventory
 from esnode.jobs.inventory.external import ExternalWorkloads
+from esnode.jobs.inventory.gpu_memory import used_bytes
 from esnode.jobs.inventory.holders import users_of
 from esnode.jobs.inventory.lost_gpus import lost_gpus
 from esnode.jobs.inventory.metering import JobMeter
@@ -60,10 +61,11 @@ from esnode.jobs.model.user_limits import (
     with_limited_defaults,
 )
 from esnode.jobs.placement.decisions import PreemptionRequest, ScheduledStart
-from esnode.jobs.placement.own_report import user_of
+from esnode.jobs.placement.machine import user_of
 from esnode.jobs.process.adapters import Adapter, JobAllocation
 from esnode.jobs.process.file_versions import present_file_variables
 from esnode.jobs.process.terminal import DISCONNECTED, TerminalContacts
+from esnode.jobs.shared_memory_watch import SharedMemoryWatch
 from esnode.jobs.stopping import StopRequest, resume_record, stop_record
 from esnode.model.documents.jobs import JobExplanation
 from esnode.model.job_states import OWNED_PHASES, Phase
@@ -119,6 +121,7 @@ class WorkloadManager:
         self.tasks = Tasks()
         """Tasks of the legacy orchestrator API."""
         self.terminals = TerminalContacts()
+        self._shared_memory = SharedMemoryWatch()
         self.user_names = UserNames()
         self.started = trio.Event()
         """Set once the journal is loaded and running jobs are adopted."""
@@ -219,6 +222,7 @@ class WorkloadManager:
                 self._woken = trio.Event()
                 try:
                     await self._enforce_time_limits()
+                    await self._enforce_shared_memory()
                     await self._cancel_abandoned()
                     await self._look_up_gpu_users()
                     async with self.scheduling:
@@ -312,7 +316,12 @@ class WorkloadManager:
         self.snapshot = snapshot
         earlier = {job for job, runner in self.runners.items() if runner.is_of_earlier_boot}
         self.deps.meter.take(snapshot, [job for job in self.live_jobs() if job.id not in earlier])
-        self.others.update(snapshot, self.inventory.workloads(snapshot))
+        workloads = self.inventory.workloads(snapshot)
+        self.others.update(snapshot, workloads)
+        self._shared_memory.observe(snapshot, workloads)
+        for workload in workloads:
+            if workload.job and workload.id not in earlier:
+                self.deps.meter.take_gpu_use(workload.job, snapshot, partial(used_bytes, workload))
 
     def wake(self) -> None:
         """Trigger a scheduling pass."""
@@ -346,6 +355,7 @@ class WorkloadManager:
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
             run_tokens=use.tokens,
+            run_gpu_use=use.gpu_use,
             served=meter.served_by(job),
             power_limit_status=self.deps.describe_own_limit(job),
             why_no_memory_limit=self.deps.why_no_memory_limit(),
@@ -662,6 +672,12 @@ class WorkloadManager:
                 with suppress(JobRefused):  # the next pass retries
                     await self.stop(job.id, StopPurpose.END, by="esnode", reason=reason)
 
+    async def _enforce_shared_memory(self) -> None:
+        for job in self.job_table.held(Phase.RUNNING):
+            if reason := self._shared_memory.to_stop.get(job.id):
+                with suppress(JobRefused):  # the next pass retries
+                    await self.stop(job.id, StopPurpose.END, by="esnode", reason=reason)
+
     async def _cancel_abandoned(self) -> None:
         """Cancel the interactive jobs whose client has gone, whether they run or wait."""
         for job_id in self.terminals.abandoned(
@@ -730,6 +746,11 @@ class WorkloadManager:
         runner = self.runners.get(job_id)
         return () if runner is None or runner.seen is None else runner.seen.pids
 
+    def _neighbour_pids(self, job: Job) -> set[int]:
+        """Return the processes of the other jobs on a job's shared GPU."""
+        others = (other for other in self.live_jobs() if other.id != job.id)
+        return {pid for other in others if other.gpus == job.gpus for pid in self.pids_of(other.id)}
+
     def saved_at(self, job_id: JobId) -> float | None:
         """Return the Unix time of the checkpoint from which a running job would resume, if any."""
         runner = self.runners.get(job_id)
@@ -796,6 +817,7 @@ class WorkloadManager:
                 use_of=deps.meter.use_of,
                 why_left_on_gpus=deps.why_left_on_gpus,
                 other_work_on_gpus=deps.other_work_on_gpus,
+                neighbour_pids=self._neighbour_pids,
             ),
             job.id,
         )

@@ -16,7 +16,7 @@ from esnode.jobs.model.records import TimeLimitChanged
 from esnode.jobs.model.spec import JobSpec, stopping_seconds
 from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX, time_limit_text
 from esnode.jobs.model.user_limits import why_time_refused
-from esnode.jobs.placement.own_report import user_of
+from esnode.jobs.placement.machine import user_of
 from esnode.jobs.placement.rules.queue_report import Group
 from esnode.jobs.process.launch import has_older_supervisor, write_time_limit
 from esnode.model.job_states import Phase

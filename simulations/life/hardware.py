@@ -55,6 +55,8 @@ class Process:
     gpus: tuple[str, ...]
     pid: int
     started_seconds: float
+    shared_bytes: int = 0
+    """The GPU memory that a shared job declares and uses; 0 for any other job."""
     checkpoint: Path | None = None
     """The file that the job saves on request, and resumes from."""
     saved_text: str = ""
@@ -142,12 +144,21 @@ class Hardware:
 
     def update_loads(self) -> None:
         """Load each GPU with its job, or else with the background work."""
-        pids = {uuid: process.pid for process in self.running for uuid in process.gpus}
+        running = self.running
+        pids = {uuid: process.pid for process in running for uuid in process.gpus}
         pids = self._service_pids | pids
         for gpu in self.gpus:
             load = Load(ratio=self.background_ratio, memory_bytes=0)
             if gpu.uuid in pids:
                 load = Load(ratio=1.0, owner_pid=pids[gpu.uuid])
+            if sharers := tuple(
+                (process.pid, process.shared_bytes)
+                for process in running
+                if process.shared_bytes and gpu.uuid in process.gpus
+            ):
+                load = Load(
+                    ratio=1.0, memory_bytes=sum(used for _, used in sharers), sharers=sharers
+                )
             self.apply(LoadSet(gpu=gpu.uuid, load=load))
 
     def end(self, process: Process, how: str) -> None:
@@ -259,6 +270,7 @@ class HardwareAccess:
             attempt=job.attempt,
             gpus=given.gpus,
             pid=next(_PIDS),
+            shared_bytes=job.spec.gpu_memory_bytes if job.spec and job.shares_gpu else 0,
             started_seconds=self._hardware.now(),
         )
         if self.folder_of and job.spec and job.spec.checkpoint_path == CHECKPOINT_FOLDER:

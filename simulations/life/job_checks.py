@@ -9,7 +9,7 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import Result
 from esnode.model.job_states import Phase
 from simulations.life.cluster import Cluster
-from simulations.life.hardware import Process, label_of
+from simulations.life.hardware import MODEL, Process, label_of
 from simulations.life.server import Server
 
 _FRESH_SAVE_SECONDS = 4.0
@@ -39,6 +39,22 @@ class JobChecks:
         self._attempts[process.name].append(process)
         if self._cluster.now > server.shutdown_seconds:
             self._cluster.fail("shutdown", f"{server.name} starts {process.name} while it stops")
+        self._check_sharing(server, process)
+
+    def _check_sharing(self, server: Server, process: Process) -> None:
+        """Only shared jobs meet on a GPU, and their declared memory fits."""
+        neighbours = [
+            other for other in server.hardware.running if set(other.gpus) & set(process.gpus)
+        ]
+        if not neighbours:
+            return
+        declared = [other.shared_bytes for other in (process, *neighbours)]
+        names = f"{process.name} joins {', '.join(other.name for other in neighbours)}"
+        self._cluster.trace(names)
+        if not all(declared):
+            self._cluster.fail("exclusive-gpu", f"{names}, but not all of them share their GPU")
+        elif sum(declared) > MODEL.memory_total_bytes:
+            self._cluster.fail("gpu-memory", f"{names}, and they declare {sum(declared)} bytes")
 
     def _check_stop(self, process: Process) -> None:
         """A job that can save gets its stop signal only once it has saved."""

@@ -342,6 +342,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "crash-migration": (_connected, _job),
     "crowd": (_connected, _vacant),
     "backfill": (_connected, _vacant),
+    "share-gpus": (_connected,),
     "sweep": (_connected, _vacant),
     "fork": (_budget, _two_nodes, _connected),
     "fork-budget": (_peers, _budget, _connected),

@@ -16,6 +16,7 @@ from simulations.life import pipeline_operations as _pipeline_operations  # noqa
 from simulations.life import queue_operations as _queue_operations  # noqa: F401  # they register
 from simulations.life import rack_meter_operations as _rack_meter_operations  # noqa: F401  # they register
 from simulations.life import second_feed_operations as _second_feed_operations  # noqa: F401  # they register
+from simulations.life import sharing_operations as _sharing_operations  # noqa: F401  # they register
 from simulations.life import site_age_operations as _site_age_operations  # noqa: F401  # they register
 from simulations.life import slow_fault_operations as _slow_fault_operations  # noqa: F401  # they register
 from simulations.life import wait_operations as _wait_operations  # noqa: F401  # they register

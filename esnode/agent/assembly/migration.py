@@ -61,7 +61,7 @@ from esnode.jobs.migration.replacement import READINESS_RPC, Replacer
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.placement.cluster_hooks import ClusterHooks
 from esnode.jobs.placement.local_scheduler import LocalScheduler
-from esnode.jobs.placement.own_report import user_of
+from esnode.jobs.placement.machine import user_of
 from esnode.power.node.controller import PowerController
 from esnode.power.node.job_moves import JobMoves
 

@@ -373,6 +373,8 @@ def _apply_limits(document: SpecDocument, options: SubmitOptions) -> None:
         # A card that is sold with 80 GB reports a little less than 80 GiB.
         decimal = re.sub(r"(?i)(?<=[0-9])g$", "GB", gpu_memory)
         document["devices"]["gpu_memory"] = _size("--gpu-memory", decimal, "GB for gigabytes")
+    if options.get("shared"):
+        _share_gpu(document)
     if options.get("node"):
         if any("/" in name or name.startswith((".", "~")) for name in options["node"]):
             fail("-w and --node name a node. For a directory, use --workdir DIR.", code=EXIT_USAGE)
@@ -387,6 +389,17 @@ def _apply_waiting(document: SpecDocument, options: SubmitOptions) -> None:
         document["after_any"] = list(after_any)
     if (at_most := options.get("at_most")) is not None:
         document["at_most"] = at_most
+
+
+def _share_gpu(document: SpecDocument) -> None:
+    devices = document.setdefault("devices", {})
+    if devices.get("gpu") != 1 or not devices.get("gpu_memory"):
+        fail(
+            "--shared needs one GPU and the most GPU memory that the job uses, as in "
+            "`--gpus 1 --gpu-memory 6GB --shared`.",
+            code=EXIT_USAGE,
+        )
+    devices["shared"] = True
 
 
 def _size(option: str, text: str, likely_unit: str) -> str:

@@ -124,10 +124,15 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     "-G",
     type=click.IntRange(0, 16),
     metavar="N",
-    help="Number of whole GPUs; default: none.",
+    help="Number of GPUs; default: none.",
 )
 @click.option(
-    "--gpu-memory", metavar="SIZE", help="Use only GPUs with at least this much, e.g. 40GB."
+    "--gpu-memory",
+    metavar="SIZE",
+    help="Use only GPUs with at least this much, e.g. 40GB. With --shared, the job's share.",
+)
+@click.option(
+    "--shared", is_flag=True, help="Share one GPU with other such jobs. Needs --gpu-memory."
 )
 @click.option(
     "--gpu-model",

@@ -29,6 +29,7 @@ class SubmitOptions(TypedDict, total=False):
     account: str | None
     cpus: int | None
     gpu_memory: str | None
+    shared: bool
     log_path: str | None
     after: tuple[str, ...]
     after_any: tuple[str, ...]

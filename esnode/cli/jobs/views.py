@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode.base.clock import unix_seconds
-from esnode.base.text import UNKNOWN, duration, number, size
+from esnode.base.text import UNKNOWN, duration, number, percent_text, size
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.routing import locate_job, with_routing
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
@@ -334,6 +334,7 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
         ("output", size(job["output_bytes"])),
     ]
     facts += _limit_and_log_facts(job)
+    facts += _gpu_use_facts(job)
 
     if job.get("training"):
         facts += [("progress", progress_text(job)), ("speed", rate_text(job))]
@@ -397,6 +398,18 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
     shown = spec and {key: value for key, value in spec.items() if key != "environment"}
     facts.append(("spec", json.dumps(shown)))
     return facts
+
+
+def _gpu_use_facts(job: ShownJob) -> list[tuple[str, str]]:
+    """Return the figures with which a user sizes the next job."""
+    if not job["gpu_count"]:
+        return []
+    ratio = job.get("mean_gpu_utilization_ratio")
+    peak_bytes = job.get("peak_gpu_memory_bytes")
+    return [
+        ("GPU use", UNKNOWN if ratio is None else f"{percent_text(ratio)} on average"),
+        ("GPU memory", UNKNOWN if peak_bytes is None else f"{size(peak_bytes)} at its highest"),
+    ]
 
 
 def _limit_and_log_facts(job: ShownJob) -> list[tuple[str, str]]:

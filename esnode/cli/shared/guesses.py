@@ -211,7 +211,7 @@ _ADVICE = {
         **dict.fromkeys(("--begin", "-b"), "`sleep 2h && esnode job submit ...`, or at(1)"),
         **dict.fromkeys(("--hold", "-H"), "the command without it, later: a job can start at once"),
         **dict.fromkeys(("--test-only", "--dry-run"), "`esnode gpus --free`, or `esnode job lint`"),
-        "--exclusive": "`--gpus N` with all of a node's GPUs; no GPU is ever shared",
+        "--exclusive": "`--gpus N` with all of a node's GPUs; only jobs with --shared share a GPU",
         "--wrap": "`-- sh -c 'COMMAND'`",
         "--parsable": "`--json | jq -r .id`",
         "--requeue": "`--preemptible` or `--checkpoint DIR`",

@@ -289,6 +289,7 @@ class SimulatedGpus:
         *,
         owner_pid: int | None = None,
         memory_bytes: int | None = None,
+        sharers: tuple[tuple[int, int], ...] = (),
     ) -> None:
         """Replace a GPU's load; a ratio of 0 removes it.
 
@@ -296,7 +297,9 @@ class SimulatedGpus:
             ChangeRefused: no such GPU, or no such load.
             DriverUnavailable: the machine's file cannot be used.
         """
-        load = Load(ratio=ratio, kind=kind, owner_pid=owner_pid, memory_bytes=memory_bytes)
+        load = Load(
+            ratio=ratio, kind=kind, owner_pid=owner_pid, memory_bytes=memory_bytes, sharers=sharers
+        )
 
         def plan(machine: Machine) -> Sequence[Event]:
             if find_gpu(machine, gpu_uuid).load == load:

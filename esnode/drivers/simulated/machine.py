@@ -67,6 +67,8 @@ class Load:
     owner_pid: int | None = None
     memory_bytes: int | None = None
     """``None`` lets memory follow the ratio."""
+    sharers: tuple[tuple[int, int], ...] = ()
+    """The PID and memory of each process, if the GPU is shared. Replaces `owner_pid`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -246,6 +246,11 @@ def _ecc_counts(gpu: Gpu) -> tuple[EccCount, ...]:
 def _processes(
     gpu: Gpu, memory_used: int, read_process_name: Callable[[int], str | None]
 ) -> tuple[GpuProcess, ...]:
+    if gpu.load.sharers and utilization_ratio(gpu) > 0.0:
+        return tuple(
+            GpuProcess(pid=pid, kind="compute", name=read_process_name(pid), memory_used_bytes=used)
+            for pid, used in gpu.load.sharers
+        )
     pid = gpu.load.owner_pid
     if pid is None or utilization_ratio(gpu) == 0.0:
         return ()

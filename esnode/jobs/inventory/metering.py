@@ -6,24 +6,28 @@ An *attempt* is one start of a job. Its usage is the increase of its GPUs' energ
 its inference server's token counters, summed over the telemetry snapshots.
 """
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, field
 from typing import Any
 
 from cluster.base.structs import dataclass
+from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.own_port import lacks_port
 from esnode.jobs.model.spec import JobSpec
 from esnode.model.readings.app import AppReading, display_url
+from esnode.model.readings.gpu import GpuReading
 from esnode.model.readings.snapshot import GpuState, Snapshot
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobUsage:
-    """The energy and tokens of one attempt."""
+    """The energy, tokens and GPU use of one attempt."""
 
     energy_joules: float | None = None
     tokens: float | None = None
+    gpu_use: GpuUseTotals | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,9 +57,12 @@ class UsageAccumulator:
     tokens: float | None = None
     power_watts: float | None = None
     served: ServedModels | None = None
+    gpu_use: GpuUseTotals | None = None
+    sampled_at: dict[str, float] = field(default_factory=dict)
+    """By GPU: the monotonic time up to which `gpu_use` covers it."""
 
-    def take_energy(self, gpu: GpuState) -> None:
-        """Add the increase of a GPU's energy counter."""
+    def take_energy(self, gpu: GpuState, job_count: int = 1) -> None:
+        """Add the increase of a GPU's energy counter, divided among the jobs on the GPU."""
         joules = gpu.energy_joules_total
         if joules is None:
             return
@@ -65,7 +72,7 @@ class UsageAccumulator:
         if gpu.energy_source == "integrated":
             del self.device_joules[gpu.uuid]
         if before is not None and joules >= before:
-            self.joules = (self.joules or 0.0) + joules - before
+            self.joules = (self.joules or 0.0) + (joules - before) / job_count
 
     def take_tokens(self, readings: Iterable[AppReading]) -> None:
         """Add the increase of the servers' token counters."""
@@ -90,6 +97,8 @@ class JobMeter:
         self.joules_total = 0.0
         """Total for all jobs since the agent started."""
         self._usage: dict[str, UsageAccumulator] = {}
+        self._job_counts: Counter[str] = Counter()
+        """By GPU, as of the last snapshot."""
 
     def begin(self, job: Job, kept: Mapping[str, Any] | None = None) -> None:
         """Start metering an attempt, resuming from persisted usage if given."""
@@ -107,6 +116,7 @@ class JobMeter:
             "joules": usage.joules,
             "token_counts": dict(usage.token_counts),
             "tokens": usage.tokens,
+            "gpu_use": None if usage.gpu_use is None else asdict(usage.gpu_use),
             "served": None if usage.served is None else asdict(usage.served),
         }
 
@@ -117,6 +127,8 @@ class JobMeter:
     def take(self, snapshot: Snapshot, jobs: Iterable[Job]) -> None:
         """Update usage from a snapshot and the running jobs."""
         gpus = {gpu.uuid: gpu for gpu in snapshot.gpus}
+        jobs = tuple(jobs)
+        self._job_counts = Counter(uuid for job in jobs for uuid in job.gpus)
         for job in jobs:
             usage = self._usage.get(job.id)
             if usage is None:
@@ -124,11 +136,11 @@ class JobMeter:
             own = [gpus[uuid] for uuid in job.gpus if uuid in gpus]
             before = usage.joules or 0.0
             for gpu in own:
-                usage.take_energy(gpu)
+                usage.take_energy(gpu, self._job_counts[gpu.uuid])
             self.joules_total += (usage.joules or 0.0) - before
             # The job's draw is known only if all of its GPUs report one.
             draws = [
-                gpu.reading.power_average_watts
+                gpu.reading.power_average_watts / self._job_counts[gpu.uuid]
                 for gpu in own
                 if gpu.reading is not None and gpu.reading.power_average_watts is not None
             ]
@@ -140,10 +152,36 @@ class JobMeter:
                     reading for reading in snapshot.app.endpoints if reading.endpoint == endpoint
                 )
 
+    def take_gpu_use(
+        self, job: Job, snapshot: Snapshot, used_bytes: Callable[[GpuReading], int | None]
+    ) -> None:
+        """Add a snapshot's utilization and memory. Call `take` first."""
+        usage = self._usage.get(job.id)
+        if usage is None:
+            return
+        for gpu in snapshot.gpus:
+            if gpu.uuid not in job.gpus or gpu.reading is None:
+                continue
+            # A reading from before the job's first snapshot may show the GPU's previous job.
+            since = usage.sampled_at.setdefault(gpu.uuid, snapshot.taken_at_seconds)
+            read_at = snapshot.taken_at_seconds - (gpu.age_seconds or 0.0)
+            if read_at <= since:
+                continue
+            usage.sampled_at[gpu.uuid] = read_at
+            # The driver reports only the utilization of the whole GPU.
+            ratio = gpu.reading.utilization_ratio if self._job_counts[gpu.uuid] == 1 else None
+            seconds = 0.0 if ratio is None else read_at - since
+            sample = GpuUseTotals(
+                measured_seconds=seconds,
+                busy_seconds=seconds * min(1.0, ratio or 0.0),
+                peak_memory_bytes=used_bytes(gpu.reading),
+            )
+            usage.gpu_use = combined_use(usage.gpu_use, sample)
+
     def use_of(self, job: Job) -> JobUsage:
         """Return the current attempt's usage."""
         usage = self._usage.get(job.id, UsageAccumulator())
-        return JobUsage(energy_joules=usage.joules, tokens=usage.tokens)
+        return JobUsage(energy_joules=usage.joules, tokens=usage.tokens, gpu_use=usage.gpu_use)
 
     def served_by(self, job: Job) -> ServedModels | None:
         """Return the models that the job serves, if it reports any."""
@@ -168,10 +206,17 @@ def _restored_usage(job: Job, stored: Mapping[str, Any]) -> UsageAccumulator:
             joules=None if stored["joules"] is None else float(stored["joules"]),
             token_counts={str(key): float(value) for key, value in stored["token_counts"].items()},
             tokens=None if stored["tokens"] is None else float(stored["tokens"]),
+            gpu_use=_gpu_use_of(stored.get("gpu_use")),
             served=_served_of(stored.get("served")),
         )
     except (KeyError, TypeError, ValueError, AttributeError, ArithmeticError):
         return UsageAccumulator()
+
+
+def _gpu_use_of(stored: Mapping[str, Any] | None) -> GpuUseTotals | None:
+    """Restore the GPU use; older versions did not persist it."""
+    totals = None if stored is None else GpuUseTotals(**stored)
+    return totals if totals and totals.is_valid else None
 
 
 def _served_of(stored: Mapping[str, Any] | None) -> ServedModels | None:

@@ -253,6 +253,8 @@ class _ListBuilder:
         scheduled = [holder for holder in holders if holder.is_scheduled]
         if job_id or owner is None or owner.kind == OWN:  # of an ended job, or of no known cgroup
             own = [holder for holder in holders if holder.job]
+            if job_id and any(holder.job and holder.job.shares_gpu for holder in own):
+                return []  # a neighbour that has ended since the reading
             is_hidden = process.name is None and owner is None  # or it has just exited
             return own or scheduled or (holders if is_hidden else []) or [self._unmanaged(gpu)]
         if same_manager := [holder for holder in scheduled if holder.manager == owner.kind]:

@@ -10,6 +10,7 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
 from esnode.jobs.model.checkpoint_evidence import CheckpointEvidence
+from esnode.jobs.model.gpu_use import GpuUseTotals
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.own_port import lacks_port, url_with_port
 from esnode.jobs.model.records import JobHistory, Result, StopPurpose, StopRequested
@@ -87,6 +88,7 @@ class Job:
     energy_joules: float | None = None
     """GPU energy of finished attempts; None if unknown."""
     tokens: float | None = None
+    gpu_use: GpuUseTotals | None = None
     to_node: str = ""
     """The ID of the node to which the job was sent; `to_name` is its name."""
     to_name: str = ""
@@ -122,6 +124,7 @@ class Job:
             requeues=self.requeues_count,
             energy_joules=self.energy_joules,
             tokens=self.tokens,
+            gpu_use=self.gpu_use,
             progress_lost=self.progress_lost,
             progress_lost_unix_seconds=self.progress_lost_unix_seconds,
             limit_used_seconds=self.limit_used_seconds,
@@ -203,6 +206,11 @@ class Job:
     def awaits_predecessors(self) -> bool:
         """Whether the job must not start, because a job in its `after` or `after_any` is open."""
         return self.spec is not None and bool(self.spec.after or self.spec.after_any)
+
+    @property
+    def shares_gpu(self) -> bool:
+        """Whether other jobs may run on the job's GPU."""
+        return self.spec is not None and self.spec.is_gpu_shared
 
     @property
     def is_held(self) -> bool:

@@ -16,6 +16,7 @@ from esnode.jobs.model.checkpoint_evidence import (
     describe_training,
 )
 from esnode.jobs.model.crashes import CRASHES_MAX, HELD_AFTER_CRASHES, has_progressed
+from esnode.jobs.model.gpu_use import GpuUseTotals
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import (
     AnyRecord,
@@ -79,6 +80,7 @@ class AttemptEnd:
     exit_signal: int | None = None
     energy_joules: float | None = None
     tokens: float | None = None
+    gpu_use: GpuUseTotals | None = None
     checkpoint: CheckpointOutcome | None = None
     is_time_up: bool = False
     training: TrainingProgress | None = None
@@ -126,6 +128,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
             promised_by_unix_seconds=0.0 if job.stop is None else job.stop.promised_by_unix_seconds,
             energy_joules=end.energy_joules,
             tokens=end.tokens,
+            gpu_use=end.gpu_use,
             keeps_place=job.stop is None and end.has_run,
             run_seconds=end.run_seconds if end.has_run else 0.0,
             exited_unix_seconds=end.exited_unix_seconds,
@@ -153,6 +156,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         exit_signal=end.exit_signal,
         energy_joules=end.energy_joules,
         tokens=end.tokens,
+        gpu_use=end.gpu_use,
         exited_unix_seconds=end.exited_unix_seconds,
     )
 

@@ -16,6 +16,7 @@ from typing import ClassVar, TypeAlias, get_args
 from cluster.base.structs import base_dataclass, dataclass
 from esnode.base.decoding import convert
 from esnode.jobs.model.checkpoint_evidence import CheckpointEvidence
+from esnode.jobs.model.gpu_use import GpuUseTotals
 from esnode.jobs.model.ids import BadJobId, JobId, parse_job_id
 
 
@@ -58,6 +59,7 @@ class JobHistory:
     requeues: int = 0
     energy_joules: float | None = None
     tokens: float | None = None
+    gpu_use: GpuUseTotals | None = None
     progress_lost: str = ""
     progress_lost_unix_seconds: float | None = None
     limit_used_seconds: float = 0.0
@@ -142,6 +144,7 @@ class Stopped(Record):
     """Target time for restarting a preempted job; 0 if none."""
     energy_joules: float | None = None
     tokens: float | None = None
+    gpu_use: GpuUseTotals | None = None
     progress_lost: str = ""
     checkpoint: CheckpointEvidence | None = None
     keeps_place: bool = False
@@ -167,6 +170,7 @@ class Ended(Record):
     exit_signal: int | None = None
     energy_joules: float | None = None
     tokens: float | None = None
+    gpu_use: GpuUseTotals | None = None
     progress_lost: str = ""
     is_final: bool = False
     """The job must not be resumed: it was cancelled while queued, or fenced."""

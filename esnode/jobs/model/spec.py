@@ -120,11 +120,25 @@ class JobSpec:
         "devices.gpu",
         "N",
         values.whole_between(0, GPUS_MAX),
-        "Number of whole GPUs, allocated exclusively.",
+        "Number of GPUs, allocated exclusively unless `devices.shared` is set.",
         0,
     )
     gpu_memory_bytes: int = _key(
-        "devices.gpu_memory", "SIZE", values.parse_size_bytes, "Minimum memory per GPU.", 0
+        "devices.gpu_memory",
+        "SIZE",
+        values.parse_size_bytes,
+        "Minimum memory per GPU. With `devices.shared`, the most that the job uses.",
+        0,
+    )
+    is_gpu_shared: bool = _key(
+        "devices.shared",
+        "true|false",
+        values.truth,
+        "Share one GPU with other jobs that set this field. Requires `devices.gpu_memory`. The "
+        "jobs are not isolated, and can slow each other.",
+        False,
+        since=(0, 12),
+        stored_as="JOB_SHARED_FOR_ESNODE",
     )
     gpu_models: tuple[str, ...] = _key(
         "devices.gpu_model",

@@ -294,6 +294,10 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
             "checkpoint.resume_args: the shell would not pass them on; write "
             """bash -c 'PROGRAM "$@"' bash"""
         )
+    if spec.is_gpu_shared and spec.gpu_count != 1:
+        yield f"devices.shared: a job can share only one GPU, but devices.gpu is {spec.gpu_count}"
+    elif spec.is_gpu_shared and not spec.gpu_memory_bytes:
+        yield "devices.shared: requires devices.gpu_memory, the most GPU memory that the job uses"
     if spec.gpu_count == 0 and (spec.gpu_memory_bytes or spec.gpu_models):
         yield "devices: gpu_memory and gpu_model require a GPU, but devices.gpu is 0"
     if (

@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from cluster.base.structs import replace
 from esnode.base.inputs.errors import BadValue
 from esnode.jobs.model.checkpoint_evidence import CheckpointEvidence
+from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job, Owner
 from esnode.jobs.model.predecessors import predecessors_of, without_predecessors
@@ -273,6 +274,7 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
                 promised_by_unix_seconds=record.promised_by_unix_seconds,
                 energy_joules=_added(job.energy_joules, record.energy_joules),
                 tokens=_added(job.tokens, record.tokens),
+                gpu_use=combined_use(job.gpu_use, record.gpu_use),
             )
         case Ended():
             _check_phase(job, "end", *OWNED_PHASES)
@@ -290,6 +292,7 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
                 ended_unix_seconds=record.at_unix_seconds,
                 energy_joules=_added(job.energy_joules, record.energy_joules),
                 tokens=_added(job.tokens, record.tokens),
+                gpu_use=combined_use(job.gpu_use, record.gpu_use),
             )
 
 
@@ -408,6 +411,7 @@ def _submitted(record: Submitted) -> Job:
         limit_used_seconds=history.limit_used_seconds,
         energy_joules=history.energy_joules,
         tokens=history.tokens,
+        gpu_use=history.gpu_use,
         progress_lost=history.progress_lost,
         progress_lost_unix_seconds=history.progress_lost_unix_seconds,
         checkpoint=history.checkpoint,
@@ -514,6 +518,7 @@ def job_of(state: str) -> Job:
         result = document["result"]
         owner = document["owner"]
         evidence = document.get("checkpoint")
+        gpu_use = document.get("gpu_use")
         document |= {
             "phase": Phase(document["phase"]),
             "gpus": tuple(document["gpus"]),
@@ -522,6 +527,7 @@ def job_of(state: str) -> Job:
             "owner": _build(Owner, {**owner, "groups": tuple(owner["groups"])}),
             "result": None if result is None else Result(result),
             "checkpoint": evidence and _build(CheckpointEvidence, evidence),
+            "gpu_use": gpu_use and _build(GpuUseTotals, gpu_use),
             "stop": stop and _stop_of(stop),
         }
         return _build(Job, document)

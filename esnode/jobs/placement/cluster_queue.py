@@ -22,7 +22,7 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.at_most_gate import AtMostGate
 from esnode.jobs.placement.decisions import QueueStanding
-from esnode.jobs.placement.machine import NodeName
+from esnode.jobs.placement.machine import NodeName, user_of
 from esnode.jobs.placement.own_report import (
     LocalGroup,
     allocation_of,
@@ -31,7 +31,6 @@ from esnode.jobs.placement.own_report import (
     group_jobs,
     last_starts,
     limited_request,
-    user_of,
 )
 from esnode.jobs.placement.requirements import is_selected, missing_hardware
 from esnode.jobs.placement.rules.cluster_order import Plan, Turn, listed_job, plan_queue
@@ -48,6 +47,7 @@ from esnode.jobs.placement.rules.queue_report import (
 )
 from esnode.jobs.placement.rules.queueing import effective_priority
 from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.jobs.placement.rules.shared_order import SharedOrder, plan_sharing
 from esnode.jobs.placement.rules.start_forecast import ExpectedStart, forecast_starts
 from esnode.jobs.process.hung_folders import waiting_for_folders
 from esnode.model.job_states import LIVE_PHASES, Phase
@@ -112,6 +112,7 @@ class ClusterQueue:
     """The turns of this node's jobs, in order."""
     own_id: str = ""
     at_most: AtMostGate = field(default_factory=AtMostGate)
+    _sharing: SharedOrder = field(default_factory=SharedOrder)
     _places: Mapping[JobId, tuple[LocalGroup, int]] = field(default_factory=dict)
     _last_starts: tuple[tuple[str, float], ...] = ()
     _departures: list[tuple[float, str, Allocation]] = field(default_factory=list)
@@ -166,6 +167,7 @@ class ClusterQueue:
         self._rules = rules
         self._forecast = None
         self.plan = plan_queue(reports, rules, now)
+        self._sharing = plan_sharing(reports, rules, self.plan)
         self.own_turns = {
             self._job_of(turn).id: turn for turn in self.plan.turns if turn.owner == node.id
         }
@@ -216,7 +218,8 @@ class ClusterQueue:
         nodes = {group.key: self._nodes_for(group, node, machine) for group in groups}
         inputs = self._grouped_for, nodes, rules
         if inputs != self._described[0]:
-            described = describe_groups(groups, lambda group: nodes[group.key], rules, now)
+            gpus = machine.gpus if machine else ()
+            described = describe_groups(groups, lambda group: nodes[group.key], rules, now, gpus)
             self._described = inputs, described
         return self._described[1]
 
@@ -313,8 +316,49 @@ class ClusterQueue:
         turn = self.own_turns.get(job.id)
         if turn is not None and turn.node == node_id:
             return True
+        if node_id in self.nodes_to_join(job):
+            return True
+        if job.shares_gpu and self._will_join_earlier_job(job.id):
+            return False
         assert job.spec is not None
         return self.plan.spare_gpus.get(node_id, 0) >= job.spec.gpu_count
+
+    def nodes_to_join(self, job: Job) -> list[str]:
+        """Return the IDs of the nodes that report room for a waiting job on a shared GPU."""
+        if job.spec is None or not job.shares_gpu or job.id not in self._places:
+            return []
+        user = user_of(job.owner)
+        may_add_gpu = self.is_starting(job.id) or self.gpus_left(user) >= 1
+        key = self._places[job.id][0].key
+        allowed = next((group.nodes for group in self.report.groups if group.key == key), None)
+        nodes = self._sharing.nodes_with_room(
+            job.id, user, job.spec.gpu_memory_bytes, may_add_gpu=may_add_gpu
+        )
+        return [node for node in nodes if allowed is None or node in allowed]
+
+    def _will_join_earlier_job(self, job_id: JobId) -> bool:
+        """Whether an earlier job of the group is about to get a GPU with room for this one."""
+        group, index = self._places[job_id]
+        return any(
+            turn.is_start
+            and turn.group.key == group.key
+            and turn.job_index < index < turn.job_index + turn.group.jobs_per_gpu
+            for turn in self.own_turns.values()
+        )
+
+    def _with_sharing_rules(self, request: ResourceRequest) -> ResourceRequest:
+        """Tell a shared job's request which of this node's shared GPUs the job may join."""
+        job_id = JobId(request.job)
+        is_waiting = job_id in self._places
+        left = self.gpus_left(request.user)
+        if self.is_starting(job_id) or not is_waiting:  # the limit was checked before
+            left = max(1, left)
+        is_in_order = is_waiting or job_id in self._sharing.awaited_ahead
+        return replace(
+            request,
+            user_gpus_left=None if left == math.inf else max(0, int(left)),
+            awaited_gpus=self._sharing.awaited_gpus(job_id, self.own_id) if is_in_order else (),
+        )
 
     def holds_on(self, node_id: str) -> tuple[Hold, ...]:
         """Return the GPUs that this node's blocked jobs wait for on a node."""
@@ -340,7 +384,11 @@ class ClusterQueue:
         for group in self.groups.values() if self._rules.limits else ():
             if group.spec.gpu_count > self.gpus_left(group.user):
                 reason = self.limit_reason(group.user)
-                reasons |= {job.id: reason for job in group.jobs if not self.is_starting(job.id)}
+                reasons |= {
+                    job.id: reason
+                    for job in group.jobs
+                    if not self.is_starting(job.id) and not self.nodes_to_join(job)
+                }
         return reasons
 
     def is_kept_out(self, job: Job) -> bool:
@@ -367,6 +415,8 @@ class ClusterQueue:
         requests = []
         for job, unlimited in jobs:
             request = limited_request(unlimited, user_of(job.owner), self._rules)
+            if request.is_shared:
+                request = self._with_sharing_rules(request)
             if (position := positions.get(job.id)) is not None:
                 may_reserve = self._may_reserve(turns[position])
                 request = replace(
@@ -443,10 +493,12 @@ class ClusterQueue:
             return None
         is_starting = self.is_starting(job.id)
         is_limited = not is_starting and group.spec.gpu_count > self.gpus_left(group.user)
+        # The forecast knows only whole GPUs, and a shared job may start sooner.
+        is_known = (start.at_seconds or 0.0) > now and not job.shares_gpu
         return QueueStanding(
             position=start.position,
             # A start that is due has no time worth showing.
-            start_unix_seconds=start.at_seconds if (start.at_seconds or 0.0) > now else None,
+            start_unix_seconds=start.at_seconds if is_known else None,
             held_gpus=None if is_starting else self.plan.held_gpus,
             gpu_limit=self._rules.limits_of(group.user).gpu_count if is_limited else None,
         )

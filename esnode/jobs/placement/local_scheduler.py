@@ -36,9 +36,10 @@ from esnode.jobs.placement.machine import (
     other_holders,
     resource_request_of,
     runtime_ids_of,
+    user_of,
 )
 from esnode.jobs.placement.other_gpus import other_gpu_minors
-from esnode.jobs.placement.own_report import allocation_of, queue_age_key, user_of
+from esnode.jobs.placement.own_report import allocation_of, queue_age_key
 from esnode.jobs.placement.preemption import (
     preemption_request_of,
     why_not_preempted,
@@ -243,7 +244,7 @@ class LocalScheduler:
 
         # `why_off` is empty if preemption is allowed, or is only blocked for now.
         why_off = no_preemption_reason if is_off else ""
-        over_limit = self._over_limit(decisions, job_table)
+        over_limit = self._over_limit(decisions, job_table, machine)
         for decision in decisions:
             job_id = JobId(decision.job)
             match decision:
@@ -296,18 +297,27 @@ class LocalScheduler:
                 candidates.jobs.append((job, self._queued_request(job)))
         return candidates
 
-    def _over_limit(self, decisions: Sequence[Decision], job_table: JobTable) -> dict[JobId, str]:
+    def _over_limit(
+        self, decisions: Sequence[Decision], job_table: JobTable, machine: NodeCapacity
+    ) -> dict[JobId, str]:
         """Return the starts beyond the cluster's plan that exceed a user's GPU limit."""
         taken: Counter[str] = Counter()
+        # A shared GPU counts once for each user.
+        counted = {(share.user, gpu.uuid) for gpu in machine.gpus for share in gpu.shares}
         reasons = {}
         for decision in decisions:
             job = job_table.get(JobId(decision.job))
             is_waiting = job is not None and self.queue.place_of(job.id) is not None
             if job and is_waiting and isinstance(decision, Placed):
                 user = user_of(job.owner)
+                uses = {(user, gpu) for gpu in decision.gpus}
+                if job.shares_gpu and uses <= counted:
+                    continue
                 taken[user] += 0 if self.queue.is_starting(job.id) else len(decision.gpus)
                 if not self.queue.is_starting(job.id) and taken[user] > self.queue.gpus_left(user):
                     reasons[job.id] = self.queue.limit_reason(user)
+                else:
+                    counted |= uses
         return reasons
 
     def _give_up_useless_hold(self, waiting: Waiting, now: float) -> None:
@@ -527,6 +537,7 @@ def _as_idle(gpu: GpuCapacity, workloads: Sequence[Workload]) -> GpuCapacity:
         gpu,
         foreign=other_holders(workloads, gpu.uuid, only_scheduled=True),
         memory_used_bytes=gpu.memory_baseline_bytes or 0,
+        shares=tuple(replace(share, used_bytes=0) for share in gpu.shares),
         utilization_ratio=0.0,
     )
 

@@ -10,13 +10,21 @@ from collections.abc import Mapping, Sequence
 
 from cluster.base.structs import dataclass, replace
 from cluster.status.conditions import ConditionKind
+from esnode.jobs.inventory.gpu_memory import process_bytes, reports_process_memory
 from esnode.jobs.inventory.holders import describe_holders
 from esnode.jobs.inventory.workloads import Workload, list_workloads
-from esnode.jobs.model.job import Job
+from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.rules.filters import BASELINE_SLACK_BYTES, taken
 from esnode.jobs.placement.rules.gpu_speed import unlisted_peak
-from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
+from esnode.jobs.placement.rules.machine import (
+    GpuCapacity,
+    GpuShare,
+    NodeCapacity,
+    PowerCapacity,
+    RunningJob,
+)
+from esnode.jobs.placement.rules.queue_report import report_text
 from esnode.jobs.placement.rules.queueing import effective_priority
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.topology import groups_of
@@ -53,6 +61,11 @@ class PowerHeadroom:
     """What the node can get without slowing any load in its rack; None if uncapped."""
 
 
+def user_of(owner: Owner) -> str:
+    """Return the name by which the order and the limits know a user."""
+    return report_text(owner.user or str(owner.uid))
+
+
 def resource_request_of(job: Job) -> ResourceRequest:
     """Build a job's scheduling request."""
     spec = job.spec
@@ -62,6 +75,8 @@ def resource_request_of(job: Job) -> ResourceRequest:
         name=spec.name,
         gpu_count=spec.gpu_count,
         gpu_memory_bytes=spec.gpu_memory_bytes,
+        is_shared=spec.is_gpu_shared,
+        user=user_of(job.owner) if spec.is_gpu_shared else "",
         gpu_models=spec.gpu_models,
         cpu_count=spec.cpu_count,
         memory_bytes=spec.memory_bytes,
@@ -116,18 +131,24 @@ def machine_of(
     if workloads is None:
         workloads = list_workloads(snapshot, live)
     refusals = {**unread_gpus(snapshot), **refusals}
-    holders = {uuid: job for job in live for uuid in job.gpus}
+    holders: dict[str, list[Job]] = {}
+    for job in live:
+        for uuid in job.gpus:
+            holders.setdefault(uuid, []).append(job)
     groups = groups_of(snapshot.gpus)
     gpus = tuple(
         replace(
             _with_unified_memory(
                 _without_ignored_margin(
-                    _gpu_capacity(gpu, holders.get(gpu.uuid), refusals.get(gpu.uuid, ""), power),
+                    _gpu_capacity(
+                        gpu, holders.get(gpu.uuid, ()), refusals.get(gpu.uuid, ""), power
+                    ),
                     snapshot,
                 ),
                 snapshot,
             ),
             foreign=other_holders(workloads, gpu.uuid, only_scheduled=gpu.uuid in holders),
+            shares=_shares(holders.get(gpu.uuid, ()), gpu.uuid, workloads),
             island=groups.islands.get(gpu.uuid),
             switch=groups.switches.get(gpu.uuid),
         )
@@ -157,6 +178,24 @@ def machine_of(
     )
 
 
+def _shares(jobs: Sequence[Job], gpu: str, workloads: Sequence[Workload]) -> tuple[GpuShare, ...]:
+    """Describe the parts of a GPU that its shared jobs hold."""
+    return tuple(
+        GpuShare(
+            job=job.id,
+            user=user_of(job.owner),
+            declared_bytes=job.spec.gpu_memory_bytes,
+            used_bytes=sum(
+                process_bytes(workload, gpu)
+                for workload in workloads
+                if workload.job and workload.id == job.id
+            ),
+        )
+        for job in jobs
+        if job.spec and job.shares_gpu
+    )
+
+
 def _busy_cpu_count(snapshot: Snapshot) -> float | None:
     """Return busy CPUs less system overhead, so a job can request all CPUs; None if unknown."""
     ratio = snapshot.cpu_usage.utilization_ratio
@@ -166,14 +205,13 @@ def _busy_cpu_count(snapshot: Snapshot) -> float | None:
 
 
 def _gpu_capacity(
-    gpu: GpuState, holder: Job | None, refusal: str, power: PowerHeadroom
+    gpu: GpuState, jobs: Sequence[Job], refusal: str, power: PowerHeadroom
 ) -> GpuCapacity:
     """Describe a GPU for the scheduler. A GPU without a recent reading counts as down.
 
-    `holder` is the job that has the GPU, and `refusal` the reason why the GPU takes no work, if
-    any.
+    `jobs` have the GPU, and `refusal` is the reason why the GPU takes no work, if any.
     """
-    holders = () if holder is None else (holder.id,)
+    holders = tuple(job.id for job in jobs)
     reading = gpu.reading
     is_old = gpu.age_seconds is not None and gpu.age_seconds > GPU_OLD_SECONDS
     if reading is None or not gpu.is_up or is_old:
@@ -184,9 +222,8 @@ def _gpu_capacity(
     # Under a budget, the full draw of a GPU without a power limit is set aside in advance, so a job
     # on that GPU needs no more power.
     lowest = 0.0 if capabilities.limit is LimitControl.NONE else capabilities.lowest_limit_watts
-    promised = 0.0
-    if holder is not None and holder.spec is not None:
-        promised = max(lowest or 0.0, float(holder.spec.minimum_watts or 0))
+    minimums = [float(job.spec.minimum_watts or 0) for job in jobs if job.spec]
+    promised = max(lowest or 0.0, *minimums) if minimums else 0.0
     if reading.is_mig_enabled:
         refusal = refusal or "MIG mode is enabled, and jobs need whole GPUs"
     total_bytes, used_bytes = _memory_beside_desktop(reading)
@@ -207,7 +244,8 @@ def _gpu_capacity(
         memory_baseline_bytes=baseline,
         utilization_ratio=reading.work_utilization_ratio,
         holders=holders,
-        holder_name="" if holder is None else holder.name,
+        holder_name=jobs[0].name if jobs else "",
+        reports_process_memory=reports_process_memory(reading),
         margin_celsius=reading.temperature_margin_celsius,
         draw_watts=lowest if has_cap else reading.power_watts,
         promised_watts=promised,
@@ -236,7 +274,7 @@ def is_in_use(gpu: GpuState) -> bool | None:
 
     Returns None if neither its memory use nor its utilization is known.
     """
-    capacity = _gpu_capacity(gpu, None, "", PowerHeadroom())
+    capacity = _gpu_capacity(gpu, (), "", PowerHeadroom())
     if capacity.memory_used_bytes is None and capacity.utilization_ratio is None:
         return None
     return bool(taken(capacity))
@@ -307,12 +345,14 @@ def extra_watts(job_table: JobTable, snapshot: Snapshot | None) -> int:
     lowest = min((limit for limit in limits if limit is not None), default=None)
     if lowest is None:
         return 0
-    specs = [job.spec for job in job_table.held(*OWNED_PHASES) if job.spec is not None]
-    gpu_watts = sum(
-        max(0.0, spec.minimum_watts - lowest) * spec.gpu_count
-        for spec in specs
-        if spec.minimum_watts is not None
-    )
+    by_holder: dict[str, float] = {}
+    for job in job_table.held(*OWNED_PHASES):
+        if job.spec is not None and job.spec.minimum_watts is not None:
+            # The jobs on a shared GPU need only the highest of their minimums.
+            holder = job.gpus[0] if job.shares_gpu and job.gpus else job.id
+            watts = (job.spec.minimum_watts - lowest) * job.spec.gpu_count
+            by_holder[holder] = max(watts, by_holder.get(holder, 0.0))
+    gpu_watts = sum(by_holder.values())
     return round(gpu_watts / PowerCapacity().supply_efficiency_ratio)
 
 

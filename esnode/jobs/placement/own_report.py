@@ -2,16 +2,19 @@
 
 import hashlib
 from collections.abc import Callable, Collection, Iterable, Sequence
-from itertools import islice, zip_longest
+from itertools import zip_longest
+
+import msgspec
 
 from cluster.base.structs import dataclass, replace
 from cluster.migration.queue_rules import QueueRules
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.outcome import retry_in_seconds
 from esnode.jobs.model.spec import JobSpec, stopping_seconds
-from esnode.jobs.placement.machine import resource_request_of
+from esnode.jobs.placement.machine import resource_request_of, user_of
 from esnode.jobs.placement.rules.availability import availability_by_gpu
-from esnode.jobs.placement.rules.machine import NodeCapacity
+from esnode.jobs.placement.rules.filters import unsuitable
+from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity
 from esnode.jobs.placement.rules.queue_report import (
     GROUPS_MAX,
     LISTED_JOBS_MAX,
@@ -20,13 +23,17 @@ from esnode.jobs.placement.rules.queue_report import (
     Allocation,
     Group,
     QueueReport,
+    SharedGpu,
     WaitingJob,
     report_text,
 )
 from esnode.jobs.placement.rules.queueing import RESERVING_SECONDS, effective_priority
 from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.jobs.placement.rules.sharing import jobs_per_gpu, left_bytes
 from esnode.model.job_states import GpuAvailability, Phase
 
+_MEMORY_STEP_BYTES = 64 * 1024**2
+"""The room on a shared GPU is rounded down to this, so that the report rarely changes."""
 _START_STEP_SECONDS = 30.0
 """An expected start is rounded down to this, so that the report does not change all the time."""
 
@@ -51,11 +58,6 @@ class LocalGroup:
         return user_of(self.jobs[0].owner)
 
 
-def user_of(owner: Owner) -> str:
-    """Return the name by which the order and the limits know a user."""
-    return report_text(owner.user or str(owner.uid))
-
-
 def queue_age_key(job: Job) -> tuple[float, str]:
     """Sorts queued jobs, oldest first."""
     return job.requeued_unix_seconds or job.waits_since_unix_seconds, job.id
@@ -67,6 +69,7 @@ def _likeness(job: Job) -> tuple[object, ...]:
     return (
         (job.owner.uid, job.owner.user, spec.priority, spec.time_limit_seconds),
         (spec.gpu_count, spec.gpu_memory_bytes, spec.gpu_models, spec.minimum_watts),
+        spec.is_gpu_shared,
         (spec.cpu_count, spec.memory_bytes, spec.workdir, spec.command[0]),
         (spec.nodes, spec.racks, spec.is_pinned, spec.patience_seconds, stopping_seconds(spec)),
         # A job that has run or moved has a checkpoint, a used time limit or a reason to stay.
@@ -105,8 +108,9 @@ def describe_groups(
     nodes_of: Callable[[LocalGroup], tuple[str, ...] | None],
     rules: QueueRules,
     now: float,
+    gpus: Sequence[GpuCapacity] = (),
 ) -> tuple[Group, ...]:
-    """Describe the first groups and their first jobs."""
+    """Describe the first groups and their first jobs. `gpus` are this node's."""
     groups = groups[:GROUPS_MAX]
     described = []
     for group in groups:
@@ -126,6 +130,8 @@ def describe_groups(
                 memory_bytes=spec.memory_bytes,
                 run_seconds=_seconds_left(group.jobs[0]),
                 stop_seconds=stopping_seconds(spec) if spec.time_limit_seconds else None,
+                shared_bytes=spec.gpu_memory_bytes if spec.is_gpu_shared else 0,
+                jobs_per_gpu=jobs_per_gpu(spec.gpu_memory_bytes, gpus) if spec.is_gpu_shared else 1,
                 nodes=nodes_of(group),
                 jobs=tuple(_describe_waiting(request, now) for request in requests),
                 unlisted_count=len(group.jobs) - len(requests),
@@ -162,8 +168,7 @@ def describe_capacity(
     machine: NodeCapacity | None, placed: Collection[Job], now: float, *, is_open: bool
 ) -> QueueReport:
     """Describe a node's GPUs. `placed` are the jobs that have or are promised resources."""
-    described = (allocation_of(job, now) for job in placed)
-    allocations = tuple(islice(filter(None, described), RUNNING_MAX))
+    allocations = _allocations(placed, now)
     if machine is None or not is_open:
         return QueueReport(allocations=allocations)
     free_count = sum(
@@ -182,11 +187,52 @@ def describe_capacity(
         cpu_count=cpus and max(0, cpus - sum(spec.cpu_count for spec in without_gpus)),
         memory_bytes=memory and max(0, memory - sum(spec.memory_bytes for spec in without_gpus)),
         allocations=allocations,
+        shared_gpus=_shared_gpus(machine),
         # A job that is stopping or may be preempted frees its GPUs long before its limit.
         allows_backfill=not any(
             job.gpus and (job.is_preemptible or job.is_stopping) for job in machine.running
         ),
     )
+
+
+def _allocations(placed: Collection[Job], now: float) -> tuple[Allocation, ...]:
+    """Describe the jobs' GPUs. A shared GPU counts once for each user, until its last job ends."""
+    described = [(job, allocation) for job in placed if (allocation := allocation_of(job, now))]
+    ends: dict[tuple[str, ...], list[float | None]] = {}
+    for job, allocation in described:
+        if job.shares_gpu and job.gpus:
+            ends.setdefault(job.gpus, []).append(allocation.ends_seconds)
+    counted_uses = set()
+    allocations = []
+    for job, allocation in described:
+        if job.gpus in ends:
+            known = [seconds for seconds in ends[job.gpus] if seconds is not None]
+            use = job.gpus, allocation.user
+            allocation = msgspec.structs.replace(
+                allocation,
+                gpu_count=0 if use in counted_uses else 1,
+                ends_seconds=max(known) if len(known) == len(ends[job.gpus]) else None,
+            )
+            counted_uses.add(use)
+        allocations.append(allocation)
+    allocations.sort(key=lambda allocation: not allocation.gpu_count)  # a cut keeps the counts
+    return tuple(allocations[:RUNNING_MAX])
+
+
+def _shared_gpus(machine: NodeCapacity) -> tuple[SharedGpu, ...]:
+    """Describe the shared GPUs that take jobs, emptiest first."""
+    any_gpu = ResourceRequest(job="", gpu_count=1)
+    gpus = [
+        SharedGpu(
+            uuid=report_text(gpu.uuid),
+            left_bytes=(left_bytes(gpu) or 0) // _MEMORY_STEP_BYTES * _MEMORY_STEP_BYTES,
+            users=tuple(sorted({share.user for share in gpu.shares})),
+        )
+        for gpu in reversed(machine.gpus)
+        if gpu.is_shared and not unsuitable(any_gpu, gpu)
+    ]
+    # A joining job breaks a tie by the lowest index, so the highest counts as the emptiest.
+    return tuple(sorted(gpus, key=lambda gpu: -gpu.left_bytes))
 
 
 def allocation_of(job: Job, now: float) -> Allocation | None:

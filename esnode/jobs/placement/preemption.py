@@ -11,7 +11,7 @@ from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.decisions import PreemptionRequest, PreemptionTarget
 from esnode.jobs.placement.rules.decide import Preempt
-from esnode.jobs.placement.rules.machine import NodeCapacity
+from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity
 from esnode.jobs.placement.rules.preemption import (
     PreemptionHistory,
     PreemptionPolicy,
@@ -102,10 +102,17 @@ def with_preemptible_gpus(
     if not history.remaining_count(machine.node, policy, now):
         return machine
     priorities = {
-        gpu: max(job.priority, job.started_priority)
+        job.job: max(job.priority, job.started_priority)
         for job in machine.running
         if can_be_preempted(job, history, policy, now)
-        for gpu in job.gpus
     }
-    gpus = (replace(gpu, yields_above=priorities.get(gpu.uuid)) for gpu in machine.gpus)
+
+    def yields_above(gpu: GpuCapacity) -> int | None:
+        """A shared GPU becomes free only if all of its jobs yield."""
+        jobs = [job.job for job in machine.running if gpu.uuid in job.gpus]
+        if not jobs or not priorities.keys() >= set(jobs):
+            return None
+        return max(priorities[job] for job in jobs)
+
+    gpus = (replace(gpu, yields_above=yields_above(gpu)) for gpu in machine.gpus)
     return replace(machine, gpus=tuple(gpus))

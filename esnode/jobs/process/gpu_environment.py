@@ -12,6 +12,8 @@ _ROCM_UUID = re.compile(r"GPU-[0-9a-f]{16}")
 """NVIDIA UUIDs contain further hyphens."""
 _APPTAINER_PREFIXES = ("APPTAINERENV_", "SINGULARITYENV_")
 """Variables with these prefixes reach the container even with `--cleanenv` or `--containall`."""
+NO_PREALLOCATION = {"XLA_PYTHON_CLIENT_PREALLOCATE": "false", "TF_FORCE_GPU_ALLOW_GROWTH": "true"}
+"""By default, JAX and TensorFlow take most of a GPU's memory at their start."""
 
 
 def visible_devices(gpus: Sequence[str]) -> dict[str, str]:
@@ -54,6 +56,8 @@ def gpu_environment(
         variables["ZE_AFFINITY_MASK"] = level_zero
         variables["ZE_ENABLE_PCI_ID_DEVICE_ORDER"] = "0"  # 1 would put integrated GPUs first
         variables["ZE_FLAT_DEVICE_HIERARCHY"] = "COMPOSITE"  # the mask counts cards, not tiles
+    if spec.is_gpu_shared:
+        variables |= NO_PREALLOCATION
     return variables | {
         prefix + name: value for prefix in _APPTAINER_PREFIXES for name, value in variables.items()
     }

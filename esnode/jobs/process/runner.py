@@ -94,8 +94,10 @@ class RunnerDependencies:
     """Returns the attempt's usage; called after it ends."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]]
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
-    other_work_on_gpus: Callable[[Collection[str]], Awaitable[str]] = no_other_work
+    other_work_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = no_other_work
     """Names a process that still works on these GPUs; empty if none does."""
+    neighbour_pids: Callable[[Job], Collection[int]] = lambda job: ()
+    """Returns the processes of the other jobs on a job's shared GPU."""
 
 
 class JobRunner:
@@ -379,7 +381,8 @@ class JobRunner:
         self.error = f"the job has not released its GPUs: {left}" if left else ""
         if left:
             return None
-        other = await self._deps.other_work_on_gpus(self.job.gpus)
+        neighbour_pids = self._deps.neighbour_pids(self.job)
+        other = await self._deps.other_work_on_gpus(self.job.gpus, neighbour_pids)
         if not other:
             return end
         if is_requeued(replace(self.job, stop=self._stop), end):
@@ -388,6 +391,8 @@ class JobRunner:
                 "or cancel the job"
             )
             return None
+        if self.job.shares_gpu:
+            return end  # the process may be a neighbour's that is too new to be known
         return replace(end, warning=f"{other}, and was left running")
 
     async def _stop_attempt(self, purpose: StopPurpose, scope: trio.CancelScope) -> None:
@@ -482,6 +487,7 @@ class JobRunner:
             exited_unix_seconds=status.exited_unix_seconds if status else None,
             energy_joules=usage.energy_joules,
             tokens=usage.tokens,
+            gpu_use=usage.gpu_use,
             has_saved=self._has_saved,
             has_ever_saved=status is not None and status.has_ever_saved,
         )

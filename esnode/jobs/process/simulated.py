@@ -1,5 +1,6 @@
 """Applies load to simulated GPUs while a job runs. Processes and supervision are real."""
 
+import threading
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol
@@ -21,6 +22,7 @@ class SimulatedLoadTarget(Protocol):
         *,
         owner_pid: int | None = None,
         memory_bytes: int | None = None,
+        sharers: tuple[tuple[int, int], ...] = (),
     ) -> None:
         """Replace a GPU's simulated load."""
         ...
@@ -34,6 +36,10 @@ class OnSimulatedGpus:
         self._hardware = target
         self._load_owners: dict[str, int | None] = {}
         """The pid whose load is on each GPU."""
+        self._sharers: dict[str, dict[JobId, tuple[int, int]]] = {}
+        """By GPU and shared job: the job's pid and memory."""
+        self._sharing = threading.Lock()
+        """Each job is polled in its own thread."""
 
     def prepare(self) -> None:
         """Delegate to the wrapped adapter."""
@@ -108,6 +114,9 @@ class OnSimulatedGpus:
             self._clear_load(job)
             return
         assert job.spec is not None
+        if job.shares_gpu:
+            self._set_share(job, (status.main_pid, job.spec.gpu_memory_bytes))
+            return
         memory = job.spec.gpu_memory_bytes or None
         for uuid in job.gpus:
             if self._load_owners.get(uuid) == status.main_pid:
@@ -115,7 +124,36 @@ class OnSimulatedGpus:
             if self._set(uuid, 1.0, job.spec.load, owner_pid=status.main_pid, memory_bytes=memory):
                 self._load_owners[uuid] = status.main_pid
 
+    def _set_share(self, job: Job, process: tuple[int, int] | None) -> None:
+        """Add or remove a shared job's process, and keep those of its neighbours."""
+        assert job.spec is not None
+        with self._sharing:
+            for uuid in job.gpus:
+                known = self._sharers.get(uuid)
+                if known is not None and known.get(job.id) == process:
+                    continue
+                sharers = {
+                    other: entry for other, entry in (known or {}).items() if other != job.id
+                }
+                if process is not None:
+                    sharers[job.id] = process
+                processes = tuple(sharers.values())
+                try:
+                    self._hardware.set_load(
+                        uuid,
+                        1.0 if processes else 0.0,
+                        job.spec.load,
+                        memory_bytes=sum(used for _, used in processes) or None,
+                        sharers=processes,
+                    )
+                except (DriverUnavailable, ValueError):
+                    continue  # retried on the next poll
+                self._sharers[uuid] = sharers
+
     def _clear_load(self, job: Job) -> None:
+        if job.shares_gpu:
+            self._set_share(job, None)
+            return
         for uuid in job.gpus:
             is_clear = uuid in self._load_owners and self._load_owners[uuid] is None
             if not is_clear and self._set(uuid, 0.0, "compute"):

@@ -34,6 +34,10 @@ class GpuRow(TypedDict):
     job) or ``closed``. Absent if unknown."""
     why_not_free: NotRequired[str | None]
     """Why a reserved or closed GPU takes no job."""
+    is_shared: NotRequired[bool]
+    """Set if the GPU's jobs were submitted with `--shared`."""
+    shared_left_bytes: NotRequired[int | None]
+    """For such a GPU, the most memory that one more job may declare."""
     is_ignored: NotRequired[bool]
     """Set if the GPU is down, and its node's `ignore_conditions` accepts that."""
 

@@ -11,6 +11,7 @@ class SpecDevices(TypedDict, total=False):
 
     gpu: int
     gpu_memory: int | str
+    shared: bool
     gpu_model: list[str]
 
 

@@ -40,6 +40,11 @@ class _JobFields(JobIdentity):
     started_at: str | None
     ended_at: str | None
     is_cancelled: NotRequired[bool]
+    mean_gpu_utilization_ratio: NotRequired[float | None]
+    """Over all attempts, without the time beside other jobs on a GPU. The cluster's list has this
+    key and the next only for an ended job."""
+    peak_gpu_memory_bytes: NotRequired[int | None]
+    """The most memory that the job has used on one GPU."""
     has_own_limit: NotRequired[bool | None]
     training: NotRequired[TrainingProgress | None]
     queue_position: NotRequired[int | None]

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from cluster.base.structs import replace
-from esnode.base.text import short_duration
+from esnode.base.text import short_duration, size
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text import fields
@@ -19,6 +19,19 @@ def _state_text(gpu: GpuRow, units: Units) -> str:
     return cell_text(state_word(gpu))
 
 
+def sharing_text(gpu: GpuRow) -> str:
+    """Say what is left of a shared GPU; empty for any other GPU."""
+    if not gpu.get("is_shared"):
+        return ""
+    left = gpu.get("shared_left_bytes")
+    return "shared, room unknown" if left is None else f"shared, {size(left)} left"
+
+
+def _jobs_text(gpu: GpuRow) -> str | None:
+    """The room comes first, because a long list of jobs is cut."""
+    return ": ".join(filter(None, (sharing_text(gpu), ", ".join(gpu["jobs"])))) or None
+
+
 _STATE: Column[GpuRow] = fields.text("STATE", "state", keeps=5)
 CLUSTER_GPU_COLUMNS: tuple[Column[GpuRow], ...] = (
     fields.text("NODE", "node_name", keeps=ALWAYS),
@@ -31,7 +44,7 @@ CLUSTER_GPU_COLUMNS: tuple[Column[GpuRow], ...] = (
     fields.celsius("TEMP", "temperature_celsius"),
     fields.gpu_memory(keeps=2),
     fields.text("USER", lambda row: ", ".join(row.get("users") or ()), keeps=10),
-    fields.prose("JOB", lambda row: ", ".join(row["jobs"]) or None, keeps=ALWAYS),
+    fields.prose("JOB", _jobs_text, keeps=ALWAYS),
 )
 
 

@@ -124,6 +124,9 @@ class GpuLister:
             if assessed := availability.get(row["uuid"]):
                 row["availability"] = assessed.state.value
                 row["why_not_free"] = printable(assessed.reason) or None
+                if assessed.is_shared:
+                    row["is_shared"] = True
+                    row["shared_left_bytes"] = assessed.shared_left_bytes
         return rows
 
     def _add_holders(self, row: GpuRow, workloads: Iterable[Workload]) -> None:

@@ -188,6 +188,8 @@ class JobLister:
             is_measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
         )
         watts = sum_if_complete([reading.power_watts for reading in readings])
+        if watts is not None and job is not None and job.shares_gpu:
+            watts /= max(1, sum(other.gpus == job.gpus for other in self.work.live_jobs()))
         speed = estimate_speed(
             readings, curve, None, lambda uuid: "rack", self.own_limit, is_measured=is_measured
         )

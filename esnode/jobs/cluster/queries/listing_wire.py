@@ -31,6 +31,7 @@ from esnode.base.oom import OOM_WARNING
 from esnode.base.times import optional_utc_text
 from esnode.jobs.document import JobView, describe_steps, state_word
 from esnode.jobs.inventory.pace import Training
+from esnode.jobs.model.gpu_use import GpuUseTotals
 from esnode.jobs.model.records import Result
 from esnode.model.documents.jobs import HeldJobBackup, ListedJobRow
 from esnode.model.job_states import LIVE_PHASES, OPEN_PHASES, JobState, Phase
@@ -51,6 +52,7 @@ _USAGE_FIELD = 15
 _CAUSES_FIELD = 32
 """Where `limited_by` and the unused GPUs begin, after the fields of `training`."""
 _QUEUE_FIELD = 35
+_MEBIBYTE = 1024**2
 _MILLIONTHS = 10**6
 """The codec has no floats, so a fractional value is sent as a whole number of millionths."""
 _FIGURE_MAX = 2**62
@@ -109,6 +111,10 @@ class ListedJob:
     expected_start_unix_seconds: int | None = None
     time_left_seconds: int | None = None
     has_oom_kill: bool = False
+    mean_gpu_percent: int | None = None
+    """The mean utilization of an ended job's GPUs."""
+    peak_gpu_mebibytes: int | None = None
+    """The most memory that an ended job used on one GPU."""
 
 
 def select(
@@ -161,6 +167,9 @@ def listed(view: JobView) -> ListedJob:
     reason = "; ".join(filter(None, (reason, own_limit)))
     if len(reason) > REASON_CHARACTERS_MAX:
         reason = f"{reason[: REASON_CHARACTERS_MAX - 3].rsplit(' ', 1)[0]}..."
+    gpu_use = view.gpu_use if job.phase is Phase.ENDED else GpuUseTotals()
+    ratio = gpu_use.utilization_ratio
+    peak_bytes = gpu_use.peak_memory_bytes
     return ListedJob(
         job=job.id,
         epoch=job.epoch,
@@ -177,6 +186,8 @@ def listed(view: JobView) -> ListedJob:
         is_cancelled=job.is_cancelled,
         has_own_limit=bool(own_limit),
         has_oom_kill=job.has_oom_kill,
+        mean_gpu_percent=None if ratio is None else round(100 * ratio),
+        peak_gpu_mebibytes=None if peak_bytes is None else round(peak_bytes / _MEBIBYTE),
         training=view.training,
         time_left_seconds=view.time_left_seconds,
         gpu_uuids=job.gpus if job.is_live else (),
@@ -259,6 +270,10 @@ def describe_listed(one: ListedJob) -> ListedJobRow:
         row["backup"] = job.backup
     if job.has_oom_kill:
         row["oom_warning"] = OOM_WARNING
+    if job.mean_gpu_percent is not None:
+        row["mean_gpu_utilization_ratio"] = job.mean_gpu_percent / 100
+    if job.peak_gpu_mebibytes is not None:
+        row["peak_gpu_memory_bytes"] = job.peak_gpu_mebibytes * _MEBIBYTE
     if job.is_demand_assumed:
         row["is_demand_assumed"] = True
     if job.is_speed_measured:
@@ -286,7 +301,10 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     row = _short_row(job)
     queue: tuple[int | None, ...] = (job.queue_position, job.expected_start_unix_seconds)
-    if job.has_oom_kill:
+    gpu_use = (job.mean_gpu_percent, job.peak_gpu_mebibytes)
+    if gpu_use != (None, None):
+        queue = (*queue, job.time_left_seconds, job.has_oom_kill, *gpu_use)
+    elif job.has_oom_kill:
         queue = (*queue, job.time_left_seconds, True)
     elif job.time_left_seconds is not None:
         queue = (*queue, job.time_left_seconds)
@@ -401,6 +419,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             watts, speed, is_cancelled, *later = padded
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
             position, expected_start, time_left, *last = (*row[_QUEUE_FIELD:], None, None, None)
+            gpu_percent, gpu_mebibytes, *_ = (*last[1:], None, None)
             return ListedJob(
                 job=read_id(job),
                 epoch=read_epoch(epoch),
@@ -428,6 +447,8 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 queue_position=_read_number(position),
                 time_left_seconds=_read_number(time_left),
                 has_oom_kill=bool(_read_flag(*last)),
+                mean_gpu_percent=_read_number(gpu_percent, 101),
+                peak_gpu_mebibytes=_read_number(gpu_mebibytes),
                 expected_start_unix_seconds=_read_number(expected_start, _UNIX_SECONDS_MAX),
             )
         case _:

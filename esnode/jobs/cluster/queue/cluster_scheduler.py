@@ -58,6 +58,7 @@ from esnode.jobs.placement.rules.machine import NodeCapacity, release
 from esnode.jobs.placement.rules.patience import NodeSpeed, is_patient
 from esnode.jobs.placement.rules.queueing import order
 from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.jobs.placement.rules.sharing import SHARED_JOBS_MAX
 from esnode.model.job_states import Phase
 from esnode.model.uncoded_text import allocated_gpu_count, is_busy_refusal
 
@@ -107,6 +108,8 @@ class _SearchState:
     """Known once the job has had to wait."""
     turn: tuple[str, bool] = ("", False)
     """The peer that the order last gave the job, and whether for a start."""
+    peer_to_join: str = ""
+    """The peer that last reported room for the job on a shared GPU."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -350,6 +353,7 @@ class ClusterScheduler:
                 if self.work.job_table.held(Phase.QUEUED):
                     self._retry_on_free_capacity()
                     self._retry_on_turn()
+                    self._retry_on_shared_room()
                     for job in self._due():
                         self._hold_back(job)
                         self._searching.add(job.id)
@@ -468,6 +472,24 @@ class ClusterScheduler:
                     search_state.next_at = min(search_state.next_at, now + _TURN_RETRY_SECONDS)
             search_state.turn = turn.node, turn.is_start
 
+    def _retry_on_shared_room(self) -> None:
+        """Search at once for each shared job for which a peer has begun to report room."""
+        for group in self.queue.groups.values():
+            for job in group.jobs[:SHARED_JOBS_MAX] if group.spec.is_gpu_shared else ():
+                search_state = self._sought.get(job.id)
+                if search_state is None or job.id in self._searching:
+                    continue
+                peer = self._peer_to_join(job)
+                if peer and peer != search_state.peer_to_join:
+                    search_state.next_at = self.clock()
+                search_state.peer_to_join = peer
+
+    def _peer_to_join(self, job: Job) -> str:
+        """Return the ID of a peer that reports room on a shared GPU; empty if none does."""
+        return next(
+            (node for node in self.queue.nodes_to_join(job) if node in self.queue.peers), ""
+        )
+
     def _turn_node(self, job_id: JobId) -> str:
         """Return the ID of the peer on which a job may start or holds GPUs; empty if none."""
         turn = self.queue.own_turns.get(job_id)
@@ -554,7 +576,9 @@ class ClusterScheduler:
                 if is_skipped := self.queue.has_nowhere_to_go(job_id, self._live_nodes):
                     return
                 # On retries, include full nodes: the job may be able to preempt there.
-                turn_node = self._turn_node(job_id)
+                if job.shares_gpu:  # only the peers' queue reports tell of their shared GPUs
+                    await self.wait_for_queue()
+                turn_node = self._peer_to_join(job) or self._turn_node(job_id)
                 self._forget_capacity_of(turn_node)
                 reports = await self._collect_reports(
                     job,

@@ -11,7 +11,7 @@ from itertools import islice, zip_longest
 from cluster.base.structs import dataclass
 from esnode.federation.peers import PeerNode
 from esnode.jobs.placement.rules.decide import explain_places
-from esnode.jobs.placement.rules.filters import fit, gpu_refusal, usable_gpus
+from esnode.jobs.placement.rules.filters import can_join, fit, gpu_refusal, usable_gpus
 from esnode.jobs.placement.rules.machine import NodeCapacity
 from esnode.jobs.placement.rules.patience import NodeSpeed, best_speed, worth_taking
 from esnode.jobs.placement.rules.request import ResourceRequest
@@ -38,6 +38,8 @@ class NodeOption:
     reason: str = ""
     terms: tuple[TermRow, ...] = ()
     """The components of the score, for `esnode job explain`."""
+    has_shared_gpu: bool = False
+    """The job would join a shared GPU there, and so leave the empty GPUs to other jobs."""
 
 
 def candidates(
@@ -125,6 +127,7 @@ def rank(
             score=scores.get(machine.node),
             reason="" if machine.node in scores else _why_not(need, machine),
             terms=tuple(terms.get(machine.node, ())),
+            has_shared_gpu=machine.node in scores and can_join(need, machine),
         )
         for machine in machines
     ]
@@ -177,21 +180,26 @@ def fastest_of(
 
 
 def better_nodes(options: Sequence[NodeOption]) -> list[NodeOption]:
-    """Return the peers that beat the local node by `BETTER_BY`, best first."""
+    """Return the peers that beat the local node by `BETTER_BY`, best first.
+
+    Room on a shared GPU outweighs any score.
+    """
     own = next((option for option in options if option.is_own), None)
+    if own is not None and own.score is not None and own.has_shared_gpu:
+        return []
     score_to_beat = None if own is None or own.score is None else own.score + BETTER_BY
     return [
         option
         for option in options
         if not option.is_own
         and option.score is not None
-        and (score_to_beat is None or option.score > score_to_beat)
+        and (score_to_beat is None or option.score > score_to_beat or option.has_shared_gpu)
     ]
 
 
-def _order(option: NodeOption) -> tuple[bool, float, bool, str]:
+def _order(option: NodeOption) -> tuple[bool, bool, float, bool, str]:
     score = 0.0 if option.score is None else option.score
-    return option.score is None, -score, not option.is_own, option.node
+    return option.score is None, not option.has_shared_gpu, -score, not option.is_own, option.node
 
 
 def _why_not(request: ResourceRequest, machine: NodeCapacity) -> str:

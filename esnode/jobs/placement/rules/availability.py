@@ -2,9 +2,10 @@
 
 from typing import NamedTuple
 
-from esnode.jobs.placement.rules.filters import NO_USAGE, fit, gpu_refusal, taken
+from esnode.jobs.placement.rules.filters import NO_USAGE, fit, gpu_refusal, taken, unsuitable
 from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity
 from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.jobs.placement.rules.sharing import left_bytes
 from esnode.model.job_states import GpuAvailability
 
 _ANY_GPU = ResourceRequest(job="", gpu_count=1)
@@ -16,6 +17,9 @@ class Availability(NamedTuple):
     state: GpuAvailability
     reason: str = ""
     """Why a reserved or closed GPU takes no job."""
+    is_shared: bool = False
+    shared_left_bytes: int | None = None
+    """The most memory that one more shared job may declare; None if unknown."""
 
 
 def availability_by_gpu(machine: NodeCapacity, why_closed: str | None) -> dict[str, Availability]:
@@ -34,6 +38,9 @@ def _availability_of(gpu: GpuCapacity) -> Availability:
     if gpu.is_set_aside:
         job = gpu.holder_name or "a waiting job"
         return Availability(GpuAvailability.RESERVED, f"reserved for {job}")
+    if gpu.is_shared:
+        left = 0 if unsuitable(_ANY_GPU, gpu) else left_bytes(gpu)
+        return Availability(GpuAvailability.IN_USE, is_shared=True, shared_left_bytes=left)
     if taken(gpu) not in ("", NO_USAGE):
         return Availability(GpuAvailability.IN_USE)
     if refusal := gpu_refusal(_ANY_GPU, gpu):

@@ -234,7 +234,7 @@ class QueueState:
                 running[node].append(allocation_of_group(group, self._latest_start))
             if node:
                 _take(rooms, node, group)
-                order.serve(turn)
+                order.serve(turn, group.jobs_per_gpu)
             yield turn
         self.spare_gpus = {node: room.gpus for node, room in rooms.items()}
 
@@ -339,12 +339,15 @@ class _Order:
         self._last_group_number = head.group_number
         return Turn(head.owner, group, head.job_index)
 
-    def serve(self, turn: Turn) -> None:
-        """Count the GPUs of the turn that was returned last as its user's."""
+    def serve(self, turn: Turn, job_count: int = 1) -> None:
+        """Count the GPUs of the turn that was returned last as its user's.
+
+        `job_count` is the number of the group's jobs that will share these GPUs.
+        """
         self.held_gpus[turn.group.user] += turn.group.gpu_count
         self._latest_start += 1
         self._last_starts[turn.group.user] = self._latest_start
-        self._add(turn.owner, self._last_group_number, turn.job_index + 1)
+        self._add(turn.owner, self._last_group_number, turn.job_index + job_count)
 
     def _earliest_user(self) -> str:
         return min(self._heads, key=lambda user: self._heads[user][0])

@@ -10,15 +10,22 @@ guarantees, and must stay under the node's power *bound*. Board power is that of
 power is measured at the node's power supplies.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
-from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity, RunningJob, occupy
+from esnode.jobs.placement.rules.machine import (
+    GpuCapacity,
+    GpuShare,
+    NodeCapacity,
+    RunningJob,
+    occupy,
+)
 from esnode.jobs.placement.rules.model_choice import best_model_first, matches_model
 from esnode.jobs.placement.rules.packing import Packing, packings
 from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.jobs.placement.rules.sharing import describe_shares, in_joining_order, why_not_joinable
 
 MARGIN_CELSIUS_MIN = 8.0
 """A GPU closer than this to thermal slowdown gets no new jobs."""
@@ -81,13 +88,31 @@ def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
 
     # Take the first set of GPUs whose power fits. If none does, report the best set's refusal.
     first: Fit | None = None
-    for packing in best_model_first(need, packings(need.gpu_count, free, machine.gpus), free):
+    for packing in _choices(need, free, machine):
         admitted = _admit(need, machine, packing)
         if admitted.packing is not None:
             return admitted
         first = first or admitted
     assert first is not None  # there was at least one packing, since enough are free
     return first
+
+
+def _choices(
+    request: ResourceRequest, available: Sequence[GpuCapacity], machine: NodeCapacity
+) -> Iterator[Packing]:
+    """Yield sets of GPUs, best first. A shared job takes an empty GPU only as a last resort."""
+    for gpu in in_joining_order(request, (gpu for gpu in available if gpu.is_shared)):
+        yield Packing(gpus=(gpu,), level="", stranded_change_count=0)
+    empty = [gpu for gpu in available if not gpu.is_shared]
+    if len(empty) >= request.gpu_count:
+        yield from best_model_first(
+            request, packings(request.gpu_count, empty, machine.gpus), empty
+        )
+
+
+def can_join(need: ResourceRequest, machine: NodeCapacity) -> bool:
+    """Whether a shared GPU of the node has room for this job now."""
+    return need.is_shared and any(gpu.is_shared for gpu in free_gpus(need, machine))
 
 
 def free_gpus(need: ResourceRequest, machine: NodeCapacity) -> tuple[GpuCapacity, ...]:
@@ -105,7 +130,8 @@ def apply_allocation(
 ) -> NodeCapacity:
     """Return the node with the job's allocation applied."""
     assert fitted.packing is not None
-    return occupy(machine, _started(need, fitted.packing.gpus, now), fitted.minimum_watts)
+    started = _started(need, fitted.packing.gpus, now)
+    return occupy(machine, started, fitted.minimum_watts, _share_of(need))
 
 
 def reserve_free_resources(
@@ -114,8 +140,8 @@ def reserve_free_resources(
     """Return the node with its free resources reserved for a job that does not fit yet."""
     gpus = free_gpus(need, machine)[: need.gpu_count]
     minimum = {gpu.uuid: _minimum_watts(need, gpu) or 0.0 for gpu in gpus}
-    after = occupy(machine, _started(need, gpus, now), minimum)
-    reserved = {gpu.uuid for gpu in gpus}
+    after = occupy(machine, _started(need, gpus, now), minimum, _share_of(need))
+    reserved = {gpu.uuid for gpu in gpus if not gpu.is_shared}
     shown = (
         replace(gpu, is_set_aside=gpu.uuid in reserved or gpu.is_set_aside) for gpu in after.gpus
     )
@@ -124,7 +150,15 @@ def reserve_free_resources(
 
 def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> str:
     """Return why the GPU is unavailable to this job; empty if it is available."""
+    if need.is_shared and gpu.is_shared:
+        return unsuitable(need, gpu) or why_not_joinable(need, gpu)
     return unsuitable(need, gpu) or taken(gpu)
+
+
+def _share_of(request: ResourceRequest) -> GpuShare | None:
+    if not request.is_shared:
+        return None
+    return GpuShare(job=request.job, user=request.user, declared_bytes=request.gpu_memory_bytes)
 
 
 def _started(request: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) -> RunningJob:
@@ -210,6 +244,8 @@ NO_USAGE = "does not report usage"
 
 def taken(gpu: GpuCapacity) -> str:
     """Return why the GPU counts as reserved or in use."""
+    if gpu.is_shared and len(gpu.shares) > 1:
+        return f"{_ALLOCATED} to {describe_shares(gpu)}"
     if gpu.holders:
         state = "is reserved for" if gpu.is_set_aside else f"{_ALLOCATED} to"
         return f"{state} {gpu.holder_name or ', '.join(gpu.holders)}"
@@ -227,6 +263,8 @@ def taken(gpu: GpuCapacity) -> str:
 
 
 def _is_only_allocated(request: ResourceRequest, gpu: GpuCapacity) -> bool:
+    if request.is_shared and gpu.is_shared:
+        return False
     return bool(gpu.holders) and not gpu.is_set_aside and not unsuitable(request, gpu)
 
 

@@ -17,6 +17,17 @@ RISKY_SCORE = 40
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class GpuShare:
+    """A shared job's part of a GPU."""
+
+    job: str
+    user: str
+    declared_bytes: int
+    used_bytes: int = 0
+    """The memory that the job's processes are known to use."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class GpuCapacity:
     """One whole GPU."""
 
@@ -43,6 +54,10 @@ class GpuCapacity:
     """Ids of the jobs that it is reserved for."""
     holder_name: str = ""
     """The name of the job that holds the GPU, if known."""
+    shares: tuple[GpuShare, ...] = ()
+    """One for each holder that shares the GPU."""
+    reports_process_memory: bool = False
+    """Without that, a shared job that exceeds its memory cannot be found, so none may join."""
     is_set_aside: bool = False
     """The GPU is idle but reserved for a queued job."""
     yields_above: int | None = None
@@ -66,6 +81,11 @@ class GpuCapacity:
     """The default power limit, if it is below the highest."""
     estimated_peak: Peak | None = None
     """Set for a model without a data sheet in `PEAKS`."""
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether the GPU has jobs, and all of them share it."""
+        return bool(self.shares) and len(self.shares) == len(self.holders) and not self.is_set_aside
 
     @property
     def committed_watts(self) -> float:
@@ -199,6 +219,7 @@ def occupy(
     machine: NodeCapacity,
     job: RunningJob,
     minimum_watts: Mapping[str, float],
+    share: GpuShare | None = None,
 ) -> NodeCapacity:
     """Return the node with a job added; `minimum_watts` is the guarantee per GPU UUID.
 
@@ -209,7 +230,8 @@ def occupy(
             gpu,
             holders=(*gpu.holders, job.job),
             holder_name=gpu.holder_name or job.name,
-            promised_watts=gpu.promised_watts + minimum_watts.get(gpu.uuid, 0.0),
+            shares=(*gpu.shares, share) if share else gpu.shares,
+            promised_watts=_promised_with(gpu, minimum_watts.get(gpu.uuid, 0.0), share),
         )
         if gpu.uuid in job.gpus
         else gpu
@@ -228,6 +250,11 @@ def occupy(
     )
 
 
+def _promised_with(gpu: GpuCapacity, watts: float, share: GpuShare | None) -> float:
+    """A GPU has one power limit, so the jobs that share it need only the highest guarantee."""
+    return max(gpu.promised_watts, watts) if share else gpu.promised_watts + watts
+
+
 def release(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
     """Return the node with these jobs removed. Power is freed only where idle draw is known."""
     released = [job for job in machine.running if job.job in jobs]
@@ -240,7 +267,7 @@ def release(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
             freed_watts += (gpu.draw_watts or 0.0) - (emptied.draw_watts or 0.0)
             gpus.append(emptied)
         else:
-            gpus.append(replace(gpu, holders=holders))
+            gpus.append(_without_shares(replace(gpu, holders=holders), jobs))
     freed_bytes = sum(job.memory_bytes for job in released)
     return replace(
         _without_cpus(machine, released),
@@ -270,6 +297,18 @@ def _is_only(gpu: GpuCapacity, jobs: Collection[str]) -> bool:
     return bool(gpu.holders) and all(holder in jobs for holder in gpu.holders)
 
 
+def _without_shares(gpu: GpuCapacity, jobs: Collection[str]) -> GpuCapacity:
+    if not gpu.shares:
+        return gpu
+    freed_bytes = sum(share.used_bytes for share in gpu.shares if share.job in jobs)
+    used = gpu.memory_used_bytes
+    return replace(
+        gpu,
+        shares=tuple(share for share in gpu.shares if share.job not in jobs),
+        memory_used_bytes=None if used is None else max(0, used - freed_bytes),
+    )
+
+
 def _emptied(gpu: GpuCapacity) -> GpuCapacity:
     draw_watts = gpu.draw_watts
     if draw_watts is not None and gpu.idle_watts is not None:
@@ -278,6 +317,7 @@ def _emptied(gpu: GpuCapacity) -> GpuCapacity:
         gpu,
         holders=(),
         holder_name="",
+        shares=(),
         is_set_aside=False,
         promised_watts=0.0,
         memory_used_bytes=_empty_bytes(gpu),

@@ -64,6 +64,10 @@ class Group(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     unlisted_count: _Count = 0
     stop_seconds: _Seconds | None = None
     """The longest time from a job's limit to its exit. None from agents that do not backfill."""
+    shared_bytes: _Bytes = 0
+    """The GPU memory that each job declares, if the jobs share a GPU."""
+    jobs_per_gpu: Annotated[int, msgspec.Meta(ge=1, le=1024)] = 1
+    """How many of the jobs one GPU is expected to serve."""
 
 
 class Allocation(msgspec.Struct, frozen=True, array_like=True):
@@ -93,6 +97,15 @@ class LimitedJob(msgspec.Struct, frozen=True, array_like=True):
     """Some node keeps resources for the job."""
 
 
+class SharedGpu(msgspec.Struct, frozen=True, array_like=True):
+    """A GPU that shared jobs hold."""
+
+    uuid: _Text
+    left_bytes: _Bytes
+    """The most memory that one more job may declare."""
+    users: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=USERS_MAX)]
+
+
 class QueueReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One node's part of the cluster's queue. Times are seconds of the node's Unix clock."""
 
@@ -118,6 +131,8 @@ class QueueReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         tuple[tuple[_Text, _Count], ...], msgspec.Meta(max_length=USERS_MAX)
     ] = ()
     """The GPUs that each user occupies outside the queue."""
+    shared_gpus: Annotated[tuple[SharedGpu, ...], msgspec.Meta(max_length=RUNNING_MAX)] = ()
+    """Emptiest first."""
     limited_jobs: Annotated[tuple[LimitedJob, ...], msgspec.Meta(max_length=LIMITED_JOBS_MAX)] = ()
 
     @property

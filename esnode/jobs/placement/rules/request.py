@@ -17,6 +17,14 @@ class ResourceRequest:
     """Whole GPUs of one machine."""
     gpu_memory_bytes: int = 0
     """Minimum memory per GPU; 0 for any."""
+    is_shared: bool = False
+    """The job shares one GPU, of which it uses at most `gpu_memory_bytes`."""
+    user: str = ""
+    """Set only for a shared job, as are the next two fields."""
+    user_gpus_left: int | None = None
+    """How many more GPUs the user may hold; None without a limit."""
+    awaited_gpus: tuple[str, ...] = ()
+    """The UUIDs of the shared GPUs for which a job ahead in the queue waits."""
     gpu_models: tuple[str, ...] = ()
     """Accepted substrings of the model name; empty for any."""
     cpu_count: int = 0

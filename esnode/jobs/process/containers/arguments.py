@@ -17,7 +17,7 @@ from esnode.jobs.model.container_command import (
 )
 from esnode.jobs.model.gpu_options import GPU_VARIABLES
 from esnode.jobs.model.job import Job
-from esnode.jobs.process.gpu_environment import from_zero
+from esnode.jobs.process.gpu_environment import NO_PREALLOCATION, from_zero
 
 JOB_LABEL = "io.esnode.job"
 AGENT_LABEL = "io.esnode.agent"
@@ -80,6 +80,8 @@ def run_arguments(
     variables = _variables(command, gpus, environment)
     if gpus and prefers_uuids and not _needs_indexes(command, environment):
         variables["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
+    if job.shares_gpu:
+        variables |= NO_PREALLOCATION
     options += [Option("--env", f"{name}={value}") for name, value in variables.items()]
     words = [word for option in options for word in option.words]
     return [*command.client, "run", *words, command.image, *command.arguments]

@@ -23,6 +23,7 @@ EXAMPLES = {
     "JOB_AFTER_FOR_ESNODE": "01aaaaaaaaaaaaaaaaaaaaaaaa,01bbbbbbbbbbbbbbbbbbbbbbbb",
     "JOB_AFTER_ANY_FOR_ESNODE": "01aaaaaaaaaaaaaaaaaaaaaaaa",
     "JOB_AT_MOST_FOR_ESNODE": "3",
+    "JOB_SHARED_FOR_ESNODE": "true",
     "JOB_LOG_COPY_FOR_ESNODE": "/logs/%j.out",
 }
 STORED = {key.stored_as: key for key in KEYS.values() if key.stored_as}
@@ -32,7 +33,12 @@ STORED = {key.stored_as: key for key in KEYS.values() if key.stored_as}
 def test_field_survives_the_journal(variable):
     assert variable in EXAMPLES, "add a value other than the default"
     key = STORED[variable]
-    document = {"name": "a", "command": ["true"], "devices": {"gpu": 1}, "workdir": "/data"}
+    document = {
+        "name": "a",
+        "command": ["true"],
+        "devices": {"gpu": 1, "gpu_memory": "6GB"},
+        "workdir": "/data",
+    }
     if key.attribute != "is_interactive":
         document["checkpoint"] = {"class": "app"}
     value = key.parse(EXAMPLES[variable])

@@ -1,0 +1,84 @@
+"""Decides which shared GPU a job may join.
+
+A *shared* job declares its GPU memory. The first one takes a whole GPU like any other job, and
+later ones join that GPU while their memory fits. Nothing isolates them from each other.
+"""
+
+from collections.abc import Iterable
+
+from esnode.base.text import counted, size
+from esnode.jobs.placement.rules.machine import GpuCapacity
+from esnode.jobs.placement.rules.request import ResourceRequest
+
+CONTEXT_BYTES = 512 * 1024**2
+"""Added to each job's declared memory for its GPU context, which frameworks do not report."""
+SHARED_JOBS_MAX = 32
+"""On one GPU."""
+
+
+def allowed_bytes(declared_bytes: int) -> int:
+    """Return the GPU memory that is set aside for a shared job."""
+    return declared_bytes + CONTEXT_BYTES
+
+
+def left_bytes(gpu: GpuCapacity) -> int | None:
+    """Return the most memory that one more job on a shared GPU may declare; None if unknown."""
+    if gpu.memory_total_bytes is None or not gpu.reports_process_memory:
+        return None
+    if len(gpu.shares) >= SHARED_JOBS_MAX:
+        return 0
+    outside_jobs = (gpu.memory_used_bytes or 0) - sum(share.used_bytes for share in gpu.shares)
+    taken = max(outside_jobs, gpu.memory_baseline_bytes or 0) + sum(
+        max(allowed_bytes(share.declared_bytes), share.used_bytes) for share in gpu.shares
+    )
+    return max(0, gpu.memory_total_bytes - taken - CONTEXT_BYTES)
+
+
+def jobs_per_gpu(declared_bytes: int, gpus: Iterable[GpuCapacity]) -> int:
+    """Estimate how many equal jobs fit on one of these GPUs; the most if no size is known."""
+    sizes = [gpu.memory_total_bytes for gpu in gpus if gpu.memory_total_bytes]
+    if not sizes:
+        return SHARED_JOBS_MAX
+    return max(1, min(SHARED_JOBS_MAX, min(sizes) // allowed_bytes(declared_bytes)))
+
+
+def describe_shares(gpu: GpuCapacity) -> str:
+    """Name the holders of a shared GPU."""
+    return counted(len(gpu.shares), "shared job")
+
+
+def why_not_joinable(request: ResourceRequest, gpu: GpuCapacity) -> str:
+    """Return why a shared job cannot join a shared GPU; empty if it can."""
+    left = left_bytes(gpu)
+    if gpu.foreign:
+        return f"is used by {gpu.foreign}"
+    if left is None:
+        return "does not report memory per process, which sharing needs"
+    if len(gpu.shares) >= SHARED_JOBS_MAX:
+        return f"has {describe_shares(gpu)}, the maximum"
+    if left < request.gpu_memory_bytes:
+        return f"has only {size(left)} left to share"
+    if gpu.uuid in request.awaited_gpus:
+        return "takes no more shared jobs while a job ahead in the queue waits"
+    if request.user_gpus_left == 0 and not has_job_of(request.user, gpu):
+        return "is shared by other users, and would exceed the user's GPU limit"
+    return ""
+
+
+def has_job_of(user: str, gpu: GpuCapacity) -> bool:
+    """Whether a shared GPU already counts as one of the user's."""
+    return any(share.user == user for share in gpu.shares)
+
+
+def in_joining_order(request: ResourceRequest, gpus: Iterable[GpuCapacity]) -> list[GpuCapacity]:
+    """Sort shared GPUs, fullest first. A user with a GPU limit stays on the GPUs that they have."""
+    has_limit = request.user_gpus_left is not None
+    return sorted(
+        gpus,
+        key=lambda gpu: (
+            has_limit and not has_job_of(request.user, gpu),
+            gpu.is_risky,
+            left_bytes(gpu) or 0,
+            gpu.index,
+        ),
+    )
