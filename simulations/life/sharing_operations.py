@@ -16,7 +16,7 @@ _GIGABYTES = (6, 30, 6, 45, 6, 30)
 
 @operation("queue", 1, node=NODES, fault=("none", "agent-kill", "partition", "migration", "stop"))
 def share_gpus(life: Cluster, node: str, fault: str) -> None:
-    """Submit shared jobs on all nodes. `check_start` and the other invariants judge their starts."""
+    """Submit shared jobs on all nodes. The invariants judge their starts."""
     server = life.running(node)
     prefix = f"small{next(_ROUNDS)}"
     logins = [server, *(other for other in life.servers.values() if other.agent)]
