@@ -257,6 +257,11 @@ class HardwareAccess:
         self._hardware.on_write()
         return self.read()
 
+    def process_name(self, pid: int) -> str | None:
+        """Name a shared job's process, because a GPU with hidden processes is not shared."""
+        processes = self._hardware.processes.values()
+        return next((one.name for one in processes if one.pid == pid and one.shared_bytes), None)
+
     def prepare(self) -> None:
         """Do nothing."""
 

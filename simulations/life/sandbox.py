@@ -9,7 +9,7 @@ import logging
 import random
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from functools import lru_cache, partial
+from functools import lru_cache, partial, partialmethod
 from pkgutil import resolve_name
 from types import SimpleNamespace
 from typing import Any
@@ -29,6 +29,7 @@ from esnode.client import AgentEndpoint, AgentStopped
 from esnode.control.alerts.formats import Message
 from esnode.control.alerts.post import Answer
 from esnode.control.cooling.policy import ThermalSettings
+from esnode.drivers.simulated.driver import SimulatedGpus
 from simulations.life import http, network
 from simulations.life.loop import Loop
 from simulations.life.server import CURRENT, Server
@@ -75,6 +76,9 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "os:fsync": _sync,
         # GPUs and job processes
         "esnode.drivers.simulated.driver:Store": lambda *_, **__: CURRENT.get().access,
+        "esnode.drivers.simulated.driver:SimulatedGpus.__init__": partialmethod(
+            SimulatedGpus.__init__, process_name=lambda pid: CURRENT.get().access.process_name(pid)
+        ),
         "esnode.agent.assembly.workloads:_adapter": lambda *_: CURRENT.get().access,
         # The cluster's network
         "esnode.federation.service:open_same_sockets": _open_cluster_port,

@@ -42,7 +42,8 @@ def share_gpus(life: Cluster, node: str, fault: str) -> None:
 
 
 def _submit(life: Cluster, server: Server, name: str, options: str) -> None:
-    life.expected.jobs[name] = Job(limit_watts=None, may_restart=False, is_excused=True)
+    # The operation cancels every job, whether or not the job has had its turn.
+    life.expected.jobs[name] = Job(limit_watts=None, is_excused=True, is_stop_requested=True)
     if server.agent:
         life.run(server, f"job submit --name {name} --gpus 1 {options} -- true")
     life.loop.sleep(0.5)

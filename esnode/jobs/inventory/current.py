@@ -90,6 +90,6 @@ class Inventory:
             process.pid: known[process.pid]
             for gpu in snapshot.gpus
             if gpu.reading is not None
-            for process in gpu.reading.processes or ()
+            for process in (*(gpu.reading.processes or ()), *gpu.reading.unlisted_processes)
             if process.pid in known
         }

@@ -6,12 +6,14 @@ from esnode.model.readings.gpu import GpuReading
 
 def reports_process_memory(reading: GpuReading) -> bool:
     """Whether the memory of each process on a GPU is known, and can be traced to a job."""
-    if reading.processes is None or reading.unlisted_process_count:
+    if reading.processes is None or reading.unlisted_process_count > len(
+        reading.unlisted_processes
+    ):
         return False
     # A process without a name is in a PID namespace that the agent cannot see.
     return reading.memory_total_bytes is not None and all(
         process.memory_used_bytes is not None and process.name is not None
-        for process in reading.work_processes
+        for process in (*reading.work_processes, *reading.unlisted_processes)
     )
 
 

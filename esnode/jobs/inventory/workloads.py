@@ -110,6 +110,13 @@ def list_workloads(
         if gpu.reading is not None
         for process in gpu.reading.work_processes
     ]
+    processes += [
+        ProcessOnGpu(gpu.uuid, process)
+        for gpu in snapshot.gpus
+        if gpu.reading is not None
+        for process in gpu.reading.unlisted_processes
+        if process.pid in (job_of_pid or ())
+    ]
     own = [own_workload(job, snapshot) for job in running]
     builder = _ListBuilder([*own, *scheduled], job_of_pid or {})
 

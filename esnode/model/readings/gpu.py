@@ -243,6 +243,8 @@ class GpuReading:
     """``None`` when the driver cannot list them; ``()`` when there are none."""
     unlisted_process_count: int = 0
     """Processes omitted from `processes`, which keeps the largest by memory."""
+    unlisted_processes: tuple[GpuProcess, ...] = ()
+    """Those processes, without their owners. Each job on a shared GPU needs its own figures."""
     absent: tuple[Absence, ...] = ()
     """Unavailable fields, with the driver's return code."""
     is_suspended: bool = False

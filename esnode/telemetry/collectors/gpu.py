@@ -216,6 +216,7 @@ class GpuCollector:
         omitted_count = len(reading.processes) - len(with_owners)
         if not omitted_count:
             return replace(reading, processes=with_owners)
+        listed = {process.pid for process in largest}
         absence = Absence(
             what="processes",
             reason=f"only the top {len(with_owners)} by memory are listed; "
@@ -225,6 +226,7 @@ class GpuCollector:
             reading,
             processes=with_owners,
             unlisted_process_count=omitted_count,
+            unlisted_processes=tuple(one for one in reading.processes if one.pid not in listed),
             absent=(*reading.absent, absence),
         )
 

@@ -31,6 +31,7 @@ class MemoryJobs:
     exits_after_saving: bool = False
     saved_at: float | None = None
     folder: Path | None = None
+    shared_gpus: set[str] = field(default_factory=set)
 
     def running(self) -> dict[JobId, tuple[str, ...]]:
         return {job: run.gpus for job, run in self.runs.items() if not run.end}
@@ -41,6 +42,11 @@ class MemoryJobs:
     def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         assert job.id not in self.running(), "a second copy"
         taken = {gpu for gpus in self.running().values() for gpu in gpus}
+        if job.shares_gpu:
+            taken -= self.shared_gpus
+            self.shared_gpus |= set(given.gpus)
+        else:
+            self.shared_gpus -= set(given.gpus)
         assert not taken & set(given.gpus), "a GPU is given twice"
         self.runs[job.id] = Run(gpus=given.gpus, attempt=job.attempt)
         self.starts.append((job.id, given.gpus))

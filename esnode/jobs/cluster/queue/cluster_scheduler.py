@@ -582,7 +582,7 @@ class ClusterScheduler:
                 self._forget_capacity_of(turn_node)
                 reports = await self._collect_reports(
                     job,
-                    are_full_asked=search_state.tries > 1,
+                    are_full_asked=search_state.tries > 1 or job.shares_gpu,
                     known=turn_node or search_state.pace.node,
                 )
                 await self.wait_for_queue()
