@@ -1,0 +1,102 @@
+"""Shared jobs on one simulated GPU: their memory, their usage and their ends."""
+
+import os
+from pathlib import Path
+
+import pytest
+from trio.testing import MockClock
+
+from cluster.base.structs import replace
+from esnode.jobs.document import summarize
+from esnode.jobs.inventory.gpu_contexts import GpuContexts
+from esnode.jobs.inventory.gpu_memory import used_bytes
+from esnode.jobs.inventory.workloads import list_workloads
+from esnode.jobs.model.state import job_of, state_of
+from esnode.model.job_states import Phase
+from tests.support.harness.control.cooling_bench import MOVABLE, OWNER, CoolingBench
+
+GB = 10**9
+SHARED = replace(MOVABLE, gpu_count=1, gpu_memory_bytes=6 * GB, is_gpu_shared=True)
+PIDS = (os.getpid(), os.getppid())
+"""Real processes, because the agent must be able to read their names."""
+
+
+async def start_two(bench, life, second_bytes):
+    """Start two shared jobs on one GPU, of which the first uses 5 GB."""
+    life.work.deps.adapter = bench.jobs  # this adapter does not change the GPU's load
+    life.work.deps.other_work_on_gpus = GpuContexts(lambda: bench.driver).other_work
+    jobs = [(await life.work.submit(SHARED, OWNER)).id for _ in PIDS]
+    pids = dict(zip(jobs, PIDS, strict=True))
+    look = bench.jobs.look
+    bench.jobs.look = lambda job: replace(look(job), pids=(pids[job.id],), main_pid=pids[job.id])
+    await bench.run_until(lambda: all(life.work.find(job).is_live for job in jobs), 10)
+    (gpu,) = {gpu for job in jobs for gpu in life.work.find(job).gpus}
+    sharers = tuple(zip(PIDS, (5 * GB, second_bytes), strict=True))
+    bench.driver.set_load(gpu, 1.0, memory_bytes=5 * GB + second_bytes, sharers=sharers)
+    return jobs
+
+
+async def test_only_the_job_above_its_memory_is_stopped(tmp_path: Path, mock_clock: MockClock):
+    bench = CoolingBench(tmp_path, mock_clock)
+    async with bench.life() as life:
+        modest, greedy = await start_two(bench, life, 20 * GB)
+        await bench.run(8)
+        assert life.work.find(greedy).phase is Phase.RUNNING
+
+        await bench.run_until(lambda: life.work.find(greedy).phase is Phase.ENDED, 60)
+
+        ended = life.work.find(greedy)
+        assert "used 18.6 GiB of a shared GPU, but declared 5.6 GiB" in ended.reason
+        assert "left running" not in ended.reason
+        assert life.work.find(modest).phase is Phase.RUNNING
+        assert job_of(state_of(ended)) == ended
+        summary = summarize(life.work.view(greedy))
+        assert summary["peak_gpu_memory_bytes"] == 20 * GB
+        assert summary["mean_gpu_utilization_ratio"] is None
+
+
+async def test_neighbours_divide_the_energy(tmp_path: Path, mock_clock: MockClock):
+    bench = CoolingBench(tmp_path, mock_clock)
+    async with bench.life() as life:
+        jobs = await start_two(bench, life, 5 * GB)
+        await bench.run(20)
+
+        gpu = life.work.find(jobs[0]).gpus[0]
+        (reading,) = [state.reading for state in life.work.snapshot.gpus if state.uuid == gpu]
+        views = [life.work.view(job) for job in jobs]
+        assert sum(view.power_watts for view in views) == pytest.approx(reading.power_average_watts)
+        assert sum(view.run_energy_joules for view in views) < 22 * 700
+
+
+async def test_a_neighbour_is_no_escaped_process(tmp_path: Path, mock_clock: MockClock):
+    bench = CoolingBench(tmp_path, mock_clock)
+    contexts = GpuContexts(lambda: bench.driver)
+    bench.driver.set_load(bench.gpus[0], 1.0, sharers=((11, GB), (12, GB)))
+
+    assert await contexts.other_work(bench.gpus, [11, 12]) == ""
+    assert "(pid 12) still uses GPU 0" in await contexts.other_work(bench.gpus, [11])
+
+
+async def test_a_process_beyond_the_listed_ones_keeps_its_job(
+    tmp_path: Path, mock_clock: MockClock
+):
+    bench = CoolingBench(tmp_path, mock_clock)
+    async with bench.life() as life:
+        jobs = await start_two(bench, life, 4 * GB)
+        await bench.run(5)
+        snapshot = life.work.snapshot
+        state = next(state for state in snapshot.gpus if state.reading.processes)
+        first, second = state.reading.processes
+        reading = replace(
+            state.reading,
+            processes=(first,),
+            unlisted_process_count=1,
+            unlisted_processes=(second,),
+        )
+        snapshot = replace(snapshot, gpus=(replace(state, reading=reading),))
+
+        workloads = list_workloads(
+            snapshot, life.work.live_jobs(), job_of_pid=dict(zip(PIDS, jobs, strict=True))
+        )
+
+        assert sorted(used_bytes(workload, reading) for workload in workloads) == [4 * GB, 5 * GB]
