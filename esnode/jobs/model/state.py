@@ -53,7 +53,7 @@ from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX
 from esnode.model.documents.job_spec import SpecDocument
 from esnode.model.job_states import LIVE_PHASES, OWNED_PHASES, Phase
 
-T = TypeVar("T", Job, Owner, StopRequested, CheckpointEvidence)
+T = TypeVar("T", Job, Owner, StopRequested, CheckpointEvidence, GpuUseTotals)
 
 
 class JobTable:
