@@ -21,6 +21,18 @@ PIDS = (os.getpid(), os.getppid())
 """Real processes, because the agent must be able to read their names."""
 
 
+class BenchWithProcesses(CoolingBench):
+    """Gives the agent the GPUs' processes too."""
+
+    def snapshot(self):
+        snapshot = super().snapshot()
+        gpus = [
+            replace(state, reading=self.driver.read(state.reading.identity))
+            for state in snapshot.gpus
+        ]
+        return replace(snapshot, gpus=tuple(gpus))
+
+
 async def start_two(bench, life, second_bytes):
     """Start two shared jobs on one GPU, of which the first uses 5 GB."""
     life.work.deps.adapter = bench.jobs  # this adapter does not change the GPU's load
@@ -37,7 +49,7 @@ async def start_two(bench, life, second_bytes):
 
 
 async def test_only_the_job_above_its_memory_is_stopped(tmp_path: Path, mock_clock: MockClock):
-    bench = CoolingBench(tmp_path, mock_clock)
+    bench = BenchWithProcesses(tmp_path, mock_clock)
     async with bench.life() as life:
         modest, greedy = await start_two(bench, life, 20 * GB)
         await bench.run(8)
@@ -56,7 +68,7 @@ async def test_only_the_job_above_its_memory_is_stopped(tmp_path: Path, mock_clo
 
 
 async def test_neighbours_divide_the_energy(tmp_path: Path, mock_clock: MockClock):
-    bench = CoolingBench(tmp_path, mock_clock)
+    bench = BenchWithProcesses(tmp_path, mock_clock)
     async with bench.life() as life:
         jobs = await start_two(bench, life, 5 * GB)
         await bench.run(20)
@@ -69,7 +81,7 @@ async def test_neighbours_divide_the_energy(tmp_path: Path, mock_clock: MockCloc
 
 
 async def test_a_neighbour_is_no_escaped_process(tmp_path: Path, mock_clock: MockClock):
-    bench = CoolingBench(tmp_path, mock_clock)
+    bench = BenchWithProcesses(tmp_path, mock_clock)
     contexts = GpuContexts(lambda: bench.driver)
     bench.driver.set_load(bench.gpus[0], 1.0, sharers=((11, GB), (12, GB)))
 
@@ -80,7 +92,7 @@ async def test_a_neighbour_is_no_escaped_process(tmp_path: Path, mock_clock: Moc
 async def test_a_process_beyond_the_listed_ones_keeps_its_job(
     tmp_path: Path, mock_clock: MockClock
 ):
-    bench = CoolingBench(tmp_path, mock_clock)
+    bench = BenchWithProcesses(tmp_path, mock_clock)
     async with bench.life() as life:
         jobs = await start_two(bench, life, 4 * GB)
         await bench.run(5)
