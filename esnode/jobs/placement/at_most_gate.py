@@ -11,7 +11,8 @@ from esnode.base.text import counted
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.state import JobTable
-from esnode.jobs.placement.own_report import queue_age_key, user_of
+from esnode.jobs.placement.machine import user_of
+from esnode.jobs.placement.own_report import queue_age_key
 from esnode.jobs.placement.rules.at_most import admitted_jobs
 from esnode.jobs.placement.rules.queue_report import LIMITED_JOBS_MAX, LimitedJob, QueueReport
 from esnode.model.job_states import OWNED_PHASES, Phase

@@ -22,12 +22,16 @@ PIDS = (os.getpid(), os.getppid())
 
 
 class BenchWithProcesses(CoolingBench):
-    """Gives the agent the GPUs' processes too."""
+    """Gives the agent the GPUs' processes too, and energy counters that rise at 600 W."""
 
     def snapshot(self):
         snapshot = super().snapshot()
         gpus = [
-            replace(state, reading=self.driver.read(state.reading.identity))
+            replace(
+                state,
+                reading=self.driver.read(state.reading.identity),
+                energy_joules_total=600.0 * snapshot.taken_at_seconds,
+            )
             for state in snapshot.gpus
         ]
         return replace(snapshot, gpus=tuple(gpus))
@@ -77,7 +81,7 @@ async def test_neighbours_divide_the_energy(tmp_path: Path, mock_clock: MockCloc
         (reading,) = [state.reading for state in life.work.snapshot.gpus if state.uuid == gpu]
         views = [life.work.view(job) for job in jobs]
         assert sum(view.power_watts for view in views) == pytest.approx(reading.power_average_watts)
-        assert sum(view.run_energy_joules for view in views) < 22 * 700
+        assert sum(view.run_energy_joules for view in views) == pytest.approx(20 * 600, rel=0.1)
 
 
 async def test_a_neighbour_is_no_escaped_process(tmp_path: Path, mock_clock: MockClock):
