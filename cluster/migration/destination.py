@@ -160,8 +160,8 @@ class InboundReservation:
         return self.source == source and self.epoch == epoch
 
 
-ProgressOf: TypeAlias = Callable[[bytes], Progress]
-"""Looks up transfer progress by checkpoint digest."""
+ProgressOf: TypeAlias = Callable[[str, bytes], Progress]
+"""Looks up the progress of a job's transfer, given the job and the checkpoint's digest."""
 
 
 class MigrationDestination:
@@ -278,7 +278,7 @@ class MigrationDestination:
         self._places[request.job] = InboundReservation(
             job=request.job, epoch=request.epoch, source=source, until_seconds=now + TTL_SECONDS
         )
-        progress = self._progress_of(request.digest)
+        progress = self._progress_of(request.job, request.digest)
         if progress.error:
             return _refuse(request, progress.error)
         if progress.is_complete:
@@ -322,7 +322,7 @@ class MigrationDestination:
         # From here on the answer is final, so it comes with a record to persist.
         reason = self._admission.why_never(source, request.work)
         if not reason and token.data_digest:
-            progress = self._progress_of(token.data_digest)
+            progress = self._progress_of(token.job, token.data_digest)
             if not progress.is_complete:
                 reason = "the checkpoint is missing on the destination"
         reply: Reply

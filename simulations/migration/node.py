@@ -339,7 +339,7 @@ class MigrationNode:
             own_id=lambda: self.id,
             ownership=self,
             admission=self,
-            progress_of=lambda digest: self.progress_of(digest),
+            progress_of=lambda job, digest: self.progress_of(digest),
         )
 
     def _put(self, record: AnyRecord) -> None:

@@ -10,7 +10,7 @@ directory is copied as a whole, in the same way as a checkpoint.
 import contextlib
 import os
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
@@ -141,8 +141,9 @@ class CheckpointReceiver:
     """Fetches, restores and expires the checkpoints of inbound jobs.
 
     `fetch` downloads a checkpoint into the staging area, while the source polls `progress_of`.
-    Before the job starts, `lay_out` restores the checkpoint into its workdir. `run` deletes a
-    staged checkpoint once no transfer and no unrestored job has needed it for `RETENTION_SECONDS`.
+    Before the job starts, `lay_out` restores the checkpoint into its workdir, and deletes the
+    staged one unless another job needs it. `run` deletes any other staged checkpoint once no
+    transfer and no unrestored job has needed it for `RETENTION_SECONDS`.
     A checkpoint is identified by the digest of its manifest.
     """
 
@@ -162,6 +163,10 @@ class CheckpointReceiver:
     """Complete checkpoints, cached so that RPCs never wait for the disk; None until loaded."""
     _last_used_at: dict[bytes, float] = field(default_factory=dict)
     """Time of each checkpoint's last reference, on the agent's clock."""
+    _arrivals: dict[bytes, set[str]] = field(default_factory=dict)
+    """By digest: the jobs whose sources have asked about it. The journal may lack them yet."""
+    _taken: set[bytes] = field(default_factory=set)
+    """The checkpoints whose files are being handed to a job, and so serve no other."""
     _needed: set[bytes] = field(default_factory=set)
     """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
     _restoring: WeakValueDictionary[JobId, trio.Lock] = field(default_factory=WeakValueDictionary)
@@ -196,7 +201,7 @@ class CheckpointReceiver:
             checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole
         } | verified
 
-    def progress_of(self, digest: bytes) -> Progress:
+    def progress_of(self, job: str, digest: bytes) -> Progress:
         """Return transfer progress. An error is reported once, then the fetch can be retried.
 
         Raises:
@@ -206,9 +211,11 @@ class CheckpointReceiver:
             raise PeerFault("the destination has not loaded its checkpoints yet; retry")
         transfer = self._transfers.get(digest)
         if transfer is None:
-            if digest in self._complete:
-                self._mark_in_use(digest)  # the caller is about to rely on the checkpoint
-            return Progress(is_complete=digest in self._complete)
+            is_complete = digest in self._complete and digest not in self._taken
+            if is_complete:  # the caller is about to rely on the checkpoint
+                self._mark_in_use(digest)
+                self._arrivals.setdefault(digest, set()).add(job)
+            return Progress(is_complete=is_complete)
         if transfer.error:
             del self._transfers[digest]
             return Progress(error=transfer.error)
@@ -220,7 +227,7 @@ class CheckpointReceiver:
         from esnode.jobs.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 
         stage = fetch.stage
-        if stage.digest in self._transfers or self._nursery is None:
+        if stage.digest in self._transfers or stage.digest in self._taken or self._nursery is None:
             return
         self._mark_in_use(stage.digest)
         claim = DeclaredSize(
@@ -304,13 +311,39 @@ class CheckpointReceiver:
                 return
             if fault := why_not_transferable(spec):
                 raise AdapterFailed(fault)
-            if not await run(swap.folder, swap.is_built):
-                await self._build(job, spec, swap)
+            with self._taking(job) as digest:
+                if not await run(swap.folder, swap.is_built):
+                    await self._build(job, spec, swap, may_link=digest is not None)
+                if digest is not None:
+                    if self._complete is not None:
+                        self._complete.discard(digest)
+                    await run(self.staging.folder, partial(self.staging.discard, digest))
             await run(swap.folder, swap.move_in)
         except CheckpointRefused as refused:
             raise AdapterFailed(str(refused)) from None
 
-    async def _build(self, job: Job, spec: JobSpec, swap: WorkdirSwap) -> None:
+    @contextlib.contextmanager
+    def _taking(self, job: Job) -> Iterator[Digest | None]:
+        """Reserve a staged checkpoint for one job. Yields None if another job may need it too.
+
+        Two jobs have the same digest if their files are equal, as in a sweep's first seconds.
+        """
+        digest = Digest(bytes.fromhex(job.data_digest))
+        users = self._arrivals.get(digest, set()) | {
+            other.id
+            for other in self.work.job_table
+            if other.data_digest == job.data_digest and other.phase is not Phase.GONE
+        }
+        if users - {job.id} or digest in self._transfers:
+            yield None
+            return
+        self._taken.add(digest)
+        try:
+            yield digest
+        finally:
+            self._taken.discard(digest)
+
+    async def _build(self, job: Job, spec: JobSpec, swap: WorkdirSwap, *, may_link: bool) -> None:
         from esnode.jobs.migration.checkpoints.restore import FileOwner, restore_checkpoint
 
         digest = Digest(bytes.fromhex(job.data_digest))
@@ -320,7 +353,9 @@ class CheckpointReceiver:
         owner = None
         if os.geteuid() == 0:
             owner = FileOwner(user_id=job.owner.uid, group_id=job.owner.gid)
-        await restore_checkpoint(staged, swap.new, owner, self.threads, within=_relative_path(spec))
+        await restore_checkpoint(
+            staged, swap.new, owner, self.threads, within=_relative_path(spec), may_link=may_link
+        )
         await self.threads.run(swap.folder, swap.built)
 
     # The marker identifies this arrival, because a job can come to the same node twice.
@@ -384,6 +419,9 @@ class CheckpointReceiver:
         }
         self._transfers = {
             key: transfer for key, transfer in self._transfers.items() if key in self._last_used_at
+        }
+        self._arrivals = {
+            digest: jobs for digest, jobs in self._arrivals.items() if digest in self._last_used_at
         }
         held = [
             job

@@ -11,10 +11,12 @@ One file of N MiB (256) and a thousand of 16 KiB, from one folder to another of 
 - **scp**: needs a server; reported as missing without one.
 - **cp**: no network, no hash; `cp -r` and `sync`.
 
-All of them end with `sync -f`. The order is reversed in the second round.
+All of them end with `sync -f`. The order is reversed in the second round. The last line compares
+CPU time: that of both our processes, with that of rsync and one `sha256sum` on each side.
 """
 
 import argparse
+import os
 import random
 import shutil
 import subprocess
@@ -77,6 +79,34 @@ def ours(source: Path, target: Path) -> dict[str, float]:
     return {name: float(value) for name, value in map(str.split, done.stdout.splitlines())}
 
 
+def children_cpu_seconds(work: Callable[[], object]) -> float:
+    before = os.times()
+    work()
+    after = os.times()
+    return after.children_user + after.children_system - sum(before[2:4])
+
+
+def cpu_ratios(folder: Path, source: Path) -> list[float]:
+    """Return our CPU time divided by that of rsync and `sha256sum`, for every round."""
+    target = folder / "target"
+
+    def with_rsync_and_hashes() -> None:
+        with rsync_daemon(folder, source) as address:
+            run("rsync", "-a", address, f"{target}/")
+            time.sleep(0.5)  # the daemon must collect its child, whose CPU time counts
+        for tree in (source, target):
+            run("find", str(tree), "-type", "f", "-exec", "sha256sum", "{}", "+")
+        run("sync", "-f", str(folder))
+
+    ratios = []
+    for _ in range(ROUNDS):
+        our_seconds = children_cpu_seconds(lambda: ours(source, target))
+        shutil.rmtree(target)
+        ratios.append(our_seconds / children_cpu_seconds(with_rsync_and_hashes))
+        shutil.rmtree(target)
+    return ratios
+
+
 def measure(folder: Path, source: Path) -> dict[str, list[float]]:
     """Return each method's duration in seconds, for every round."""
     seconds: dict[str, list[float]] = {}
@@ -135,10 +165,12 @@ def main() -> None:
         folder = Path(name)
         size_mib = make_source(folder / "source", options.mib)
         rows = measure(folder, folder / "source")
+        ratios = cpu_ratios(folder, folder / "source") if shutil.which("rsync") else []
     print(f"{size_mib:.0f} MiB, {SMALL_COUNT + 1} files; MiB/s: median (slowest to fastest)")
     for what, took in sorted(rows.items()):
         rates = sorted(size_mib / one for one in took)
         print(f"{what:24} {rates[len(rates) // 2]:7.0f} ({rates[0]:.0f} to {rates[-1]:.0f})")
+    print("CPU time / rsync and sha256sum:", *(f"{ratio:.2f}" for ratio in sorted(ratios)))
     print(machine_line())
 
 

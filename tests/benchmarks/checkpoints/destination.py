@@ -20,6 +20,7 @@ from cluster.transport.connection import PeerHello
 from cluster.transport.stream import StreamServer
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
 from esnode.jobs.migration.checkpoints.client import CheckpointDownload, DownloadTicket
+from esnode.jobs.migration.checkpoints.restore import restore_checkpoint
 from esnode.jobs.migration.checkpoints.staging import StagingArea
 from tests.support.builders.checkpoint_trees import DESTINATION, ROOMY, RequestingPeer, offered
 from tests.support.harness.cluster.stream_ends import End
@@ -62,21 +63,23 @@ def take(source: Path, target: Path) -> None:
 
 
 async def pull(target: Path, address: Address, ticket: DownloadTicket) -> float:
-    """Download the checkpoint, and return the seconds that this took."""
+    """Download and restore the checkpoint, and return the seconds that this took."""
     async with End.make(target / "destination").keeping_client() as client:
 
         async def ask(at: Address, kind: str, body: bytes) -> tuple[bytes, ...]:
             return (await client.ask(at, kind, body)).parts
 
         began = trio.current_time()
-        await CheckpointDownload(
+        threads = DiskThreadPool()
+        staged = await CheckpointDownload(
             ticket,
             carrier=StreamCarrier(ask, lambda: address),
             staging=StagingArea(target, ROOMY),
-            threads=DiskThreadPool(),
+            threads=threads,
             clock=trio.current_time,
             rng=random.Random(1),
         ).run()
+        await restore_checkpoint(staged, target / "work", None, threads, may_link=True)
         return trio.current_time() - began
 
 

@@ -1,11 +1,14 @@
 """Restores a staged checkpoint into a job's directory, applying modes and ownership.
 
-Files are copied, so the staged checkpoint survives for a retry. Every chunk is verified again
-during the copy, and the directory appears atomically.
+The directory appears atomically, and the staged checkpoint survives for a retry. A checkpoint can
+have 100 GB, so its files are hard-linked where that is safe. Any other file is copied, and verified
+again during the copy.
 """
 
+import contextlib
 import hashlib
 import os
+import stat
 from functools import partial
 from pathlib import Path
 
@@ -72,11 +75,13 @@ async def restore_checkpoint(
     threads: DiskThreadPool,
     *,
     within: str = "",
+    may_link: bool = False,
 ) -> None:
-    """Copy a complete checkpoint to `folder/within`, or a whole working directory to `folder`.
+    """Restore a complete checkpoint to `folder/within`, or a whole working directory to `folder`.
 
     `folder` must not exist, and its parent must belong to the agent. Without `owner`, files belong
-    to the agent's user.
+    to the agent's user. With `may_link`, the job's writes would change the staged files, so the
+    caller must delete the staged checkpoint before the job starts.
 
     Raises:
         CheckpointRefused: `folder` exists, or a disk error prevented its creation.
@@ -86,17 +91,18 @@ async def restore_checkpoint(
     within = "" if manifest.is_workdir else within
     temporary = TreeLocation(base=folder.with_name(f".{folder.name}.new"), within=within)
     run_tree = partial(threads.run, folder, seconds=WHOLE_TREE_SECONDS)
-    await run_tree(partial(_create_empty_tree, folder, temporary, manifest))
-    all_chunks = (
-        chunk for _, file in manifest.files() for chunk in chunks(file.path, file.size_bytes)
-    )
+    await run_tree(partial(_create_folders_and_links, folder, temporary, manifest))
     files = {file.path: file for _, file in manifest.files()}
+    linked = await run_tree(partial(_link, staged, temporary, files)) if may_link else set()
+    copied = [file for path, file in files.items() if path not in linked]
+    await run_tree(partial(_create_files, folder, temporary, copied))
+    all_chunks = (chunk for file in copied for chunk in chunks(file.path, file.size_bytes))
     for batch in batches(all_chunks):
         await threads.run(folder, partial(_copy, staged.tree, temporary, batch, files))
     await run_tree(partial(_finish_and_rename, folder, temporary, manifest, owner))
 
 
-def _create_empty_tree(folder: Path, temporary: TreeLocation, manifest: Manifest) -> None:
+def _create_folders_and_links(folder: Path, temporary: TreeLocation, manifest: Manifest) -> None:
     with translate_os_errors(folder):
         if os.path.lexists(folder):
             raise CheckpointRefused(f"{folder}: already exists; move it away first")
@@ -112,9 +118,40 @@ def _create_empty_tree(folder: Path, temporary: TreeLocation, manifest: Manifest
                     os.mkdir(name, FOLDER_MODE, dir_fd=into)
                 elif isinstance(entry, LinkEntry):
                     os.symlink(entry.target, name, dir_fd=into)
-            if isinstance(entry, FileEntry):
-                with opened_file(temporary, entry.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL):
-                    pass
+
+
+def _link(
+    staged: StagedCheckpoint, temporary: TreeLocation, files: dict[str, FileEntry]
+) -> set[str]:
+    """Link the files that have not changed since they were verified, and return their paths."""
+    linked = set()
+    with translate_os_errors(staged.folder):
+        verified_nanoseconds = (staged.folder / MANIFEST).stat().st_mtime_ns
+    for path, file in files.items():
+        parent, _, name = path.rpartition("/")
+        # A link fails on another file system, and the copy reports any lasting error.
+        with (
+            contextlib.suppress(OSError),
+            opened_folder(staged.tree, parent) as source,
+            opened_folder(temporary, parent) as target,
+        ):
+            status = os.stat(name, dir_fd=source, follow_symlinks=False)
+            is_intact = (
+                stat.S_ISREG(status.st_mode)
+                and status.st_size == file.size_bytes
+                and status.st_mtime_ns < verified_nanoseconds
+            )
+            if is_intact and status.st_nlink == 1:
+                os.link(name, name, src_dir_fd=source, dst_dir_fd=target, follow_symlinks=False)
+                linked.add(path)
+    return linked
+
+
+def _create_files(folder: Path, temporary: TreeLocation, files: list[FileEntry]) -> None:
+    with translate_os_errors(folder):
+        for file in files:
+            with opened_file(temporary, file.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL):
+                pass
 
 
 def _parent_directories(temporary: TreeLocation) -> list[tuple[TreeLocation, str]]:

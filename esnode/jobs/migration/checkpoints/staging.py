@@ -224,6 +224,11 @@ class StagingArea:
             raise refused
         return tuple(removed)
 
+    def discard(self, digest: Digest) -> None:
+        """Delete a complete checkpoint, if it exists. Raises `CheckpointRefused`."""
+        with translate_os_errors(self.folder / digest.hex()):
+            self._remove(digest.hex())
+
     def _remove(self, name: str) -> None:
         """Rename before deleting, so a half-deleted tree is never mistaken for a checkpoint."""
         path = self.folder / name

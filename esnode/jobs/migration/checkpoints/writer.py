@@ -162,6 +162,9 @@ class CheckpointWriter:
                 ):
                     os.symlink(entry.target, name, dir_fd=folder)
         _check_same_names(self._tree, self.manifest)
+        # The restore trusts the hashes of the files that are older than the manifest.
+        with translate_os_errors(self.staged.folder):
+            os.utime(self.staged.folder / MANIFEST)
         sync_file_system(self._tree)
 
 

@@ -150,7 +150,7 @@ class Node:
         """Fetch the checkpoint; return the error, or an empty string."""
         self.receiver.fetch(fetch_of(job, checkpoint))
         while True:
-            progress = self.receiver.progress_of(checkpoint.digest)
+            progress = self.receiver.progress_of(job.id, checkpoint.digest)
             if progress.is_complete or progress.error:
                 return progress.error
             await trio.sleep(0.002)
@@ -165,7 +165,7 @@ class Node:
 
     def is_read(self) -> bool:
         try:
-            self.receiver.progress_of(bytes(32))
+            self.receiver.progress_of(job_id(), bytes(32))
         except PeerFault:
             return False
         return True

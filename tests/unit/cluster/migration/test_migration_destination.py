@@ -62,7 +62,7 @@ class Node:
 
 def arrivals(node: Node) -> MigrationDestination:
     return MigrationDestination(
-        own_id=lambda: OWN, ownership=node, admission=node, progress_of=lambda _: Progress()
+        own_id=lambda: OWN, ownership=node, admission=node, progress_of=lambda *_: Progress()
     )
 
 

@@ -1,6 +1,7 @@
 """Checkpoint transfer and restore between two nodes, including unsafe directories."""
 
 import os
+import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -25,9 +26,11 @@ from tests.support.harness.jobs.checkpoint_nodes import (
     Node,
     Wire,
     fetch_of,
+    job_id,
     read,
 )
 
+JOB = job_id()
 BELOW = {"checkpoint": {"class": "app", "path": "a/b"}}
 
 
@@ -63,6 +66,61 @@ async def test_checkpoint_is_restored_once_and_later_changes_are_kept(tmp_path: 
 
     assert (work / "counter").read_text() == "42"
     assert sorted(path.name for path in destination.folder(job).iterdir()) == ["laid", "work"]
+
+
+def age_staged_files(node: Node) -> Path:
+    """Return the staged file `counter`, older than its verification by more than a clock tick."""
+    (staged,) = node.state.glob("checkpoints/*/tree/**/counter")
+    earlier = staged.stat().st_mtime - 1
+    os.utime(staged, (earlier, earlier))
+    return staged
+
+
+async def test_only_job_with_a_checkpoint_gets_the_staged_files_themselves(tmp_path: Path) -> None:
+    destination, job = await moved(tmp_path, {}, {"counter": "41"})
+    inode = age_staged_files(destination).stat().st_ino
+
+    await destination.receiver.lay_out(job)
+
+    status = (destination.folder(job) / "work/counter").stat()
+    assert (status.st_ino, status.st_nlink) == (inode, 1)
+    assert list(destination.state.glob("checkpoints/*")) == []
+    assert not destination.receiver.progress_of(
+        job_id(2), bytes.fromhex(job.data_digest)
+    ).is_complete
+
+
+@pytest.mark.parametrize("is_in_journal", [True, False])
+async def test_jobs_with_equal_checkpoints_get_their_own_files(
+    tmp_path: Path, is_in_journal: bool
+) -> None:
+    destination, first = await moved(tmp_path, {}, {"counter": "41"})
+    age_staged_files(destination)
+
+    def commit_second() -> Job:
+        return destination.take_in({}, digest=first.data_digest, epoch=2, number=2)
+
+    if is_in_journal:
+        second = commit_second()
+    else:
+        assert destination.receiver.progress_of(job_id(2), bytes.fromhex(first.data_digest))
+    await destination.receiver.lay_out(first)
+    (destination.folder(first) / "work/counter").write_text("42")
+    if not is_in_journal:
+        second = commit_second()
+    await destination.receiver.lay_out(second)
+
+    assert (destination.folder(second) / "work/counter").read_text() == "41"
+
+
+async def test_file_that_changed_after_its_verification_is_not_restored(tmp_path: Path) -> None:
+    destination, job = await moved(tmp_path, {}, {"counter": "41"})
+    age_staged_files(destination).write_text("14")
+
+    with pytest.raises(AdapterFailed, match="counter: chunk 0 is damaged"):
+        await destination.receiver.lay_out(job)
+
+    assert not (destination.folder(job) / "work").exists()
 
 
 async def test_peer_cannot_choose_the_restore_directory(tmp_path: Path) -> None:
@@ -155,6 +213,9 @@ async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
 ) -> None:
     destination, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
     folder = destination.folder(job)
+    staging = destination.state / "checkpoints"
+    age_staged_files(destination)
+    shutil.copytree(staging, tmp_path / "staged")
     death = KillAfterChanges(monkeypatch)
     steps_count = 0
     is_over = False
@@ -166,6 +227,8 @@ async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
         for name in ("work", "work.old", "work.new", ".work.new.new", ".gone"):
             if (folder / name).exists():
                 (folder / name).rename(tmp_path / f"{steps_count}{name}")
+        shutil.rmtree(staging)
+        shutil.copytree(tmp_path / "staged", staging)
         saved(destination, job, {"notes": "of its last time here"})
         (folder / "work.old").mkdir()
         death.left_count = steps_count
@@ -180,10 +243,11 @@ async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
         assert content_of(folder / "work") == {"a": None, "a/b": None, "a/b/counter": b"41"}
         assert content_of(folder / "work.old") == {"notes": b"of its last time here"}
         assert not (folder / "work.new").exists()
+        assert not (staging / job.data_digest).exists()
     assert steps_count > 10
 
 
-async def test_staged_checkpoint_is_kept_ten_minutes_after_restore(
+async def test_staged_checkpoint_that_another_job_wanted_is_kept_ten_minutes_after_restore(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
@@ -196,6 +260,7 @@ async def test_staged_checkpoint_is_kept_ten_minutes_after_restore(
         await trio.sleep(0.1)
         assert staged.exists()
         destination.ahead_seconds = 0.0  # file times come from the real clock
+        destination.receiver.progress_of(job_id(2), bytes.fromhex(job.data_digest))
         await destination.receiver.lay_out(job)
         destination.ahead_seconds += 590.0
         await trio.sleep(0.1)
@@ -219,8 +284,8 @@ async def test_progress_is_reported_without_disk_access(
             raise AssertionError("the disk was asked")
 
         monkeypatch.setattr(again.receiver.staging, "held", hang)
-        assert again.receiver.progress_of(digest).is_complete
-        assert not again.receiver.progress_of(bytes(32)).is_complete
+        assert again.receiver.progress_of(JOB, digest).is_complete
+        assert not again.receiver.progress_of(JOB, bytes(32)).is_complete
 
 
 async def test_abandoned_checkpoint_releases_its_space(
@@ -317,7 +382,7 @@ async def test_shared_checkpoint_that_an_earlier_release_verified_stays_verified
     (node.journal.folder / "proved").write_text(f"{digest.hex()}\n")
 
     async with node.running():
-        assert node.receiver.progress_of(digest).is_complete
+        assert node.receiver.progress_of(JOB, digest).is_complete
 
 
 async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None:
@@ -336,5 +401,5 @@ async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None
         for number in range(3):
             destination.receiver.fetch(fetch_of(job, replace(largest, digest=bytes([number]) * 32)))
 
-        assert "try again" in destination.receiver.progress_of(bytes([2]) * 32).error
-        assert not destination.receiver.progress_of(bytes([1]) * 32).error
+        assert "try again" in destination.receiver.progress_of(JOB, bytes([2]) * 32).error
+        assert not destination.receiver.progress_of(JOB, bytes([1]) * 32).error

@@ -56,7 +56,7 @@ class Destination:
             is_signed=lambda token: token.signature == SIGNATURE,
         )
         receiver = SimpleNamespace(
-            staging=self, fetch=self.fetches.append, progress_of=lambda digest: Progress()
+            staging=self, fetch=self.fetches.append, progress_of=lambda job, digest: Progress()
         )
         self.inbound = build_inbound(
             agent.node.config,

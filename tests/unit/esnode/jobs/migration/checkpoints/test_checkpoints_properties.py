@@ -308,15 +308,19 @@ def flip_in(folder: Path, number: int, place: int) -> None:
 
 
 @settings(max_examples=examples(12), deadline=None)
-@given(number=st.integers(0, 20), place=st.integers(0, 18 * MIB))
-def test_corrupt_checkpoint_is_never_restored(source: Path, number: int, place: int) -> None:
+@given(number=st.integers(0, 20), place=st.integers(0, 18 * MIB), may_link=st.booleans())
+def test_corrupt_checkpoint_is_never_restored(
+    source: Path, number: int, place: int, may_link: bool
+) -> None:
     async def play() -> None:
         with tempfile.TemporaryDirectory() as folder:
             bench = await offered(source, Path(folder))
             staged = await bench.pull().run()
             flip_in(staged.folder, number, place)
             with pytest.raises(ManifestMismatch):
-                await restore_checkpoint(staged, Path(folder) / "work", None, bench.threads)
+                await restore_checkpoint(
+                    staged, Path(folder) / "work", None, bench.threads, may_link=may_link
+                )
             assert not (Path(folder) / "work").exists()
 
     trio.run(play)
