@@ -1,7 +1,7 @@
 """`python -m tests.benchmarks.sweep_submission`: the CPU time to submit a sweep of 100 jobs.
 
 It compares a shell loop with `job submit --each`, and counts the commands' processes. The jobs wait
-for a job that keeps running, so that no start competes with the submissions.
+for the only GPU, so that no start competes with the submissions.
 """
 
 import resource
