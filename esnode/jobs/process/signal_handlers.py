@@ -4,13 +4,14 @@ An unhandled checkpoint signal kills the process, so it is only sent to processe
 """
 
 import contextlib
+import os
 import re
 import signal
 from collections.abc import Iterator, Sequence
 
 from cluster.base.structs import dataclass
 from esnode.jobs.process.processes import PROC, start_ticks
-from esnode.jobs.supervisor.processes import EnvironmentReader
+from esnode.jobs.supervisor.processes import EnvironmentReader, all_pids
 from esnode.jobs.supervisor.roles import ProcessRoles
 
 _NEVER_HANDLED_ON_PURPOSE = getattr(signal, "SIGVTALRM", 0)  # absent on Windows
@@ -40,13 +41,12 @@ def process_tree(supervisor_pid: int) -> tuple[JobProcess, ...]:
 def subtree(root_pid: int) -> tuple[JobProcess, ...]:
     """Return a process with its descendants; nothing if it has exited."""
     by_parent: dict[int, list[tuple[int, dict[str, str]]]] = {}
-    for folder in PROC.iterdir():
-        if folder.name.isdecimal():
-            with contextlib.suppress(OSError, KeyError):  # the process has exited
-                lines = (folder / "status").read_text(errors="replace").split("\n")
-                status = dict(line.split(":", 1) for line in lines if ":" in line)
-                parent = _ABOVE_ROOT if int(folder.name) == root_pid else int(status["PPid"])
-                by_parent.setdefault(parent, []).append((int(folder.name), status))
+    for pid in _candidates(root_pid):
+        with contextlib.suppress(OSError, KeyError):  # the process has exited
+            lines = (PROC / str(pid) / "status").read_text(errors="replace").split("\n")
+            status = dict(line.split(":", 1) for line in lines if ":" in line)
+            parent = _ABOVE_ROOT if pid == root_pid else int(status["PPid"])
+            by_parent.setdefault(parent, []).append((pid, status))
 
     def children(parent: int) -> tuple[JobProcess, ...]:
         return tuple(
@@ -62,6 +62,37 @@ def subtree(root_pid: int) -> tuple[JobProcess, ...]:
         )
 
     return children(_ABOVE_ROOT)
+
+
+def _candidates(root_pid: int) -> list[int]:
+    """Return the pids of a process and its descendants, without reading any other process.
+
+    The kernel's list of children can omit one while a sibling exits, so each list is read twice.
+    Killing a job does not rely on these lists. Source: proc_tid_children(5).
+    """
+    if not (PROC / "thread-self" / "children").exists():  # a kernel without CONFIG_PROC_CHILDREN
+        return sorted(all_pids())
+    found = {root_pid}
+    unread = [root_pid]
+    while unread:
+        pid = unread.pop()
+        children = _child_pids(pid)
+        if children:
+            children |= _child_pids(pid)
+        children -= found
+        found |= children
+        unread += children
+    return sorted(found)
+
+
+def _child_pids(pid: int) -> set[int]:
+    """Each thread has its own list of the children that it has started."""
+    children: set[int] = set()
+    with contextlib.suppress(OSError):  # the process has exited
+        for thread in os.listdir(f"{PROC}/{pid}/task"):
+            with contextlib.suppress(OSError), open(f"{PROC}/{pid}/task/{thread}/children") as file:
+                children.update(map(int, file.read().split()))
+    return children
 
 
 def flatten(tree: Sequence[JobProcess]) -> Iterator[JobProcess]:
