@@ -298,7 +298,11 @@ class SimulatedGpus:
             DriverUnavailable: the machine's file cannot be used.
         """
         load = Load(
-            ratio=ratio, kind=kind, owner_pid=owner_pid, memory_bytes=memory_bytes, sharers=sharers
+            ratio=ratio,
+            kind=kind,
+            owner_pid=owner_pid,
+            memory_bytes=memory_bytes,
+            sharers=sharers or UNSET,
         )
 
         def plan(machine: Machine) -> Sequence[Event]:

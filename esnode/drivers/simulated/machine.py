@@ -67,8 +67,10 @@ class Load:
     owner_pid: int | None = None
     memory_bytes: int | None = None
     """``None`` lets memory follow the ratio."""
-    sharers: tuple[tuple[int, int], ...] = ()
-    """The PID and memory of each process, if the GPU is shared. Replaces `owner_pid`."""
+    sharers: tuple[tuple[int, int], ...] | UnsetType = UNSET
+    """The PID and memory of each process, if the GPU is shared. Replaces `owner_pid`.
+
+    Otherwise the key is not stored, because a state file must have exactly the reader's keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
