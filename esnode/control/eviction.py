@@ -59,6 +59,15 @@ class EvictionAuthorizer:
             refusal=self._executor.why_cannot_act(MIGRATION.name) or verdict.line
         )
 
+    def would_refuse(self, migration: MigrationProposal) -> bool:
+        """Whether `ask` would refuse a migration now. Records nothing."""
+        if migration.cause is MigrationCause.DRAIN:
+            return False
+        executor = self._executor
+        return bool(executor.error) or executor.guardrails.would_refuse(
+            MIGRATION.name, migration.cause.word, f"job {migration.job}", executor.now
+        )
+
     async def follow(
         self, permit: JobActionPermit, migration: OutboundMigration | None, why_not: str
     ) -> None:

@@ -71,7 +71,7 @@ class PreemptionAuthorizer:
 
     def proposal(self, request: PreemptionRequest, job_table: JobTable) -> Proposal:
         """Convert a preemption plan to a guardrail proposal."""
-        waiting_job = job_table.get(request.for_job)
+        waiting_job = request.leaving_job or job_table.get(request.for_job)
         owners = sorted({victim.owner for victim in request.victims if victim.gpus})
         gpus = [gpu for victim in request.victims for gpu in victim.gpus]
         # `promised_by_unix_seconds` is the time by which a victim is due to restart.
@@ -148,7 +148,7 @@ class PreemptionAuthorizer:
         started_at = trio.current_time()
         with trio.move_on_after(START_SECONDS if have_stopped else 0.0):
             await _wait_until(lambda: not _is_waiting(job_table.get(request.for_job)))
-        waiting_job = job_table.get(request.for_job)
+        waiting_job = job_table.get(request.for_job) or request.leaving_job
         has_started = not _is_waiting(waiting_job)
         phases = [
             f"{shown(job_table.get(job_id), job_id)} is {_phase(job_table.get(job_id))}"
@@ -161,6 +161,9 @@ class PreemptionAuthorizer:
             if has_started
             else f"{name} is still queued"
         )
+        if request.leaving_job is not None:  # its checkpoint may take any time to arrive
+            has_started = have_stopped
+            effect = f"the GPUs are reserved for {name}, which is moving to them"
         await self._executor.record_result(
             self._tickets.pop(ticket),
             ActionResult.DONE if have_stopped else ActionResult.UNKNOWN,

@@ -488,6 +488,11 @@ class WorkloadManager:
             while self.find(job_id).phase is Phase.QUEUED and job_id not in self.waits:
                 await self._pass_finished.wait()
 
+    async def run_pass(self) -> None:
+        """Wake the scheduler, and wait until a pass has ended."""
+        self.wake()
+        await self._pass_finished.wait()
+
     def find(self, job_id: JobId) -> Job:
         """Return a job by id. Raises `JobRefused` if it is unknown."""
         job = self.job_table.get(job_id)
@@ -697,7 +702,7 @@ class WorkloadManager:
     async def _decide(self) -> None:
         now = self.deps.unix_clock()
         queued = self.job_table.held(Phase.QUEUED)
-        if not queued:
+        if not queued and not self.deps.scheduler.has_room_requests():
             self.waits = {}
             return
         if not self.deps.gate.is_open:
@@ -718,12 +723,13 @@ class WorkloadManager:
 
     async def _preempt(self, request: PreemptionRequest) -> None:
         deps = self.deps
-        waiting = self.job_table.get(request.for_job)
+        waiting = request.leaving_job or self.job_table.get(request.for_job)
         if waiting is None or waiting.phase is not Phase.QUEUED:
             return
         permit = await deps.room_rules.ask(request, self.job_table, self.pids_of)
-        lines = self.waits.get(request.for_job, ())
-        self.waits = {**self.waits, request.for_job: (*lines, request.pending_reason(permit))}
+        if request.leaving_job is None:
+            lines = self.waits.get(request.for_job, ())
+            self.waits = {**self.waits, request.for_job: (*lines, request.pending_reason(permit))}
         if not permit.ticket:
             return
         deps.scheduler.made_room(request, deps.unix_clock())

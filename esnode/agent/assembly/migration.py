@@ -25,8 +25,11 @@ from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import ClusterService
 from esnode.jobs.cluster.evacuation import drain_plan, power_gain
 from esnode.jobs.cluster.evacuation.blocked import BLOCKED_JOBS_RPC, BlockedJobs
+from esnode.jobs.cluster.evacuation.claims import GpuClaims
 from esnode.jobs.cluster.evacuation.evacuation import Evacuator
+from esnode.jobs.cluster.evacuation.handover import QueueHandover
 from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
+from esnode.jobs.cluster.evacuation.room import ROOM_RPC, RoomRequests
 from esnode.jobs.cluster.queries.free_gpus import FreeGpus
 from esnode.jobs.cluster.queries.gpu_listing import GPU_LIST_RPC, GpuLister
 from esnode.jobs.cluster.queries.listing import LISTING, JobLister
@@ -160,6 +163,9 @@ def make_migration_service(
     cluster.rpc_handlers[power_gain.ARRIVAL_RPC] = partial(
         power_gain.answer_peer, scheduler, forecasts
     )
+    rooms = RoomRequests(admission=inbound.admission, peers=peers)
+    cluster.rpc_handlers[ROOM_RPC] = rooms.answer
+    restarts = LocalRestarts(work, local_scheduler, authorizer)
     evacuator = Evacuator(
         forecasts=forecasts,
         uncooled_gpus=lambda: [gpu.gpu for gpu in heat.decisions if gpu.is_limiting_exhausted],
@@ -168,7 +174,8 @@ def make_migration_service(
         scheduler=scheduler,
         condition=monitor.poll,
         rules=authorizer,
-        restarts=LocalRestarts(work, local_scheduler, authorizer),
+        restarts=restarts,
+        claims=GpuClaims(scheduler=scheduler, restarts=restarts, rooms=rooms),
         is_enforcing=lambda: not executor.why_cannot_act("migration"),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
@@ -228,6 +235,9 @@ def make_migration_service(
         recovery=recovery,
         gpus=gpus,
         exchange=exchange,
+        handover=QueueHandover(
+            scheduler=scheduler, rooms=rooms, condition=monitor.poll, audit=authorizer.ask
+        ),
         _free_gpus=free_gpus,
     )
     _connect_queue(migration, exchange, peers)

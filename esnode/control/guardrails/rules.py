@@ -234,6 +234,18 @@ class Guardrails:
         self._remember_verdict(key, RecentVerdict(proposal=proposal, verdict=shown, at_seconds=now))
         return verdict
 
+    def would_refuse(self, feature_name: str, rule: str, target: str, now: float) -> bool:
+        """Whether an action would be refused whatever its evidence. Records nothing."""
+        feature = self.features[feature_name]
+        state = self.state.rule_states.get((feature_name, rule, target))
+        return bool(
+            self.mode(feature_name) is not Mode.ENFORCE
+            or self._check_settling(now)
+            or (state and self._check_rule_state(feature, state, now))
+            or self._check_pause(feature)
+            or self.remaining_count(feature_name, now) <= 0
+        )
+
     def _displayed_verdict(self, key: _RuleKey, proposal: Proposal, verdict: Verdict) -> Verdict:
         """Return the verdict to display. A dry run stays visible during its cooldown."""
         before = self._recent_verdicts.get(key)

@@ -19,6 +19,7 @@ from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.jobs.cluster.evacuation.blocked import BlockedJobs
 from esnode.jobs.cluster.evacuation.drain_plan import SchedulerPlan
 from esnode.jobs.cluster.evacuation.evacuation import Evacuator
+from esnode.jobs.cluster.evacuation.handover import QueueHandover
 from esnode.jobs.cluster.queries.free_gpus import FreeGpus
 from esnode.jobs.cluster.queries.gpu_listing import GpuLister
 from esnode.jobs.cluster.queries.listing import JobLister
@@ -73,6 +74,7 @@ class MigrationService:
     """Runs a node's migration components, and is the API's way to them.
 
     - `scheduler` places queued jobs on other nodes, and `evacuator` moves jobs off this one.
+    - `handover` passes the queued jobs of a drained node to other nodes' queues.
     - `exchange` shares the node's queue with its peers, so that all compute one order.
     - `predecessors` releases the jobs that wait for other jobs.
     - `outbound` sends jobs, and `replacer` replaces model servers.
@@ -105,6 +107,7 @@ class MigrationService:
     gpus: GpuLister | None = None
     exchange: QueueExchange | None = None
     predecessors: PredecessorWatch | None = None
+    handover: QueueHandover | None = None
     _free_gpus: FreeGpus | None = None
 
     def attach_scheduler(
@@ -136,6 +139,8 @@ class MigrationService:
                 nursery.start_soon(self.exchange.run)
             if self.predecessors is not None:
                 nursery.start_soon(self.predecessors.run)
+            if self.handover is not None:
+                nursery.start_soon(self.handover.run)
             if self.is_sending:
                 nursery.start_soon(self.scheduler.run)
 

@@ -75,6 +75,18 @@ class ReplacementJobs:
     placing: dict[JobId, None] = field(default_factory=dict)
     """Replacements whose migration is about to start."""
     _lock: trio.Lock = field(default_factory=trio.Lock)
+    _next_ids: dict[JobId, JobId] = field(default_factory=dict)
+    """By original."""
+
+    def next_id(self, original: JobId) -> JobId:
+        """Return the ID of a job's replacement, under which it can claim GPUs before it exists."""
+        if (copy := self.copy_of(original)) is not None:
+            return copy.id
+        live = {job.id for job in self.work.job_table.held(Phase.RUNNING)}
+        self._next_ids = {job: copy_id for job, copy_id in self._next_ids.items() if job in live}
+        if original not in self._next_ids:
+            self._next_ids[original] = self.work.new_id(self.unix_clock())
+        return self._next_ids[original]
 
     def copy_of(self, original: JobId) -> Job | None:
         """Return the job's pending replacement, if any."""
@@ -141,7 +153,7 @@ class ReplacementJobs:
     async def _submit(self, original: Job, spec: JobSpec) -> Job:
         now = self.unix_clock()
         owner = original.owner
-        copy = self.work.new_id(now)
+        copy = self._next_ids.pop(original.id, None) or self.work.new_id(now)
         record = Submitted(
             job=copy,
             epoch=1,

@@ -16,12 +16,14 @@ import msgspec
 
 from cluster.base.structs import dataclass, replace
 from cluster.migration.queue_rules import QueueRules
+from esnode.base.inputs.errors import shortened_list
 from esnode.base.text import counted
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.at_most_gate import AtMostGate
 from esnode.jobs.placement.decisions import QueueStanding
+from esnode.jobs.placement.leaving import LeavingClaim
 from esnode.jobs.placement.machine import NodeName, user_of
 from esnode.jobs.placement.own_report import (
     LocalGroup,
@@ -38,6 +40,7 @@ from esnode.jobs.placement.rules.machine import NodeCapacity
 from esnode.jobs.placement.rules.queue_report import (
     DEPARTURES_MAX,
     GROUPS_MAX,
+    NODES_MAX,
     TEXT_CHARACTERS_MAX,
     Allocation,
     Group,
@@ -61,6 +64,8 @@ _AGEING_STEP_SECONDS = 30.0
 DEPARTURE_SECONDS = 2.0
 """A very short job may never appear in its new node's report."""
 _FORECAST_SECONDS = 10.0
+_HANDOVER_SECONDS = 120.0
+"""How long a drained peer's queued job is expected."""
 _STANDALONE = "this machine"
 _NO_PLAN = Plan(turns=(), spare_gpus={}, held_gpus={})
 
@@ -111,6 +116,11 @@ class ClusterQueue:
     own_turns: Mapping[JobId, Turn] = field(default_factory=dict)
     """The turns of this node's jobs, in order."""
     own_id: str = ""
+    leaving: Mapping[JobId, LeavingClaim] = field(default_factory=dict)
+    """The claims of this node's running jobs; see `set_leaving`."""
+    handed_over: dict[JobId, float] = field(default_factory=dict)
+    """The queued jobs that drained peers pass to this node, with the time of the request. Unlike
+    other arrivals, they did not come for this node's GPUs, and wait as if submitted here."""
     at_most: AtMostGate = field(default_factory=AtMostGate)
     _sharing: SharedOrder = field(default_factory=SharedOrder)
     _places: Mapping[JobId, tuple[LocalGroup, int]] = field(default_factory=dict)
@@ -126,6 +136,35 @@ class ClusterQueue:
     _passed_over: dict[_Claim, float] = field(default_factory=dict)
     """When each was passed over."""
     _forecast: tuple[float, Mapping[tuple[str, str, int], ExpectedStart]] | None = None
+
+    def set_leaving(self, claims: Mapping[JobId, LeavingClaim]) -> None:
+        """Replace the claims of the running jobs that must leave their GPUs."""
+        if claims != self.leaving:
+            self.leaving = claims
+            self._grouped_for = ()
+            self.on_change()
+
+    def expect_handover(self, job_id: JobId, job_table: JobTable, now: float) -> None:
+        """Let a drained peer's job into this node's queue without free capacity."""
+        self._forget_handovers(job_table, now)
+        self.handed_over[job_id] = now
+
+    def _forget_handovers(self, job_table: JobTable, now: float) -> None:
+        """Keep the jobs that are on their way or still wait."""
+
+        def is_current(job_id: JobId, since: float) -> bool:
+            job = job_table.get(job_id)
+            if job is not None and job.is_held:
+                return job.phase is Phase.QUEUED
+            return abs(now - since) < _HANDOVER_SECONDS
+
+        self.handed_over = {
+            job_id: since for job_id, since in self.handed_over.items() if is_current(job_id, since)
+        }
+
+    def is_placed_here(self, job: Job) -> bool:
+        """Whether a job was sent to this node in order to start here."""
+        return bool(job.from_node) and job.id not in self.handed_over
 
     def update(
         self,
@@ -144,7 +183,8 @@ class ClusterQueue:
         self.at_most.update(job_table, reserved, (peer.report for peer in self.peers.values()), now)
         self._regroup(job_table, left_out.union(self.at_most.reasons), now)
         self._pass_over_stalled(now)
-        placed = {job.id: job for job in (*reserved, *job_table.held(*LIVE_PHASES))}
+        staying = (job for job in job_table.held(*LIVE_PHASES) if job.id not in self.leaving)
+        placed = {job.id: job for job in (*reserved, *staying)}
         report = msgspec.structs.replace(
             describe_capacity(machine, placed.values(), now, is_open=self.is_open()),
             last_starts=self._last_starts,
@@ -184,12 +224,19 @@ class ClusterQueue:
         if grouped_for == self._grouped_for:
             return
         self._grouped_for = grouped_for
+        self._forget_handovers(job_table, now)
         ready = (job for job in job_table.held(Phase.QUEUED) if not job.awaits_predecessors)
         queued = (job for job in ready if job.id not in left_out)
         for job in job_table.held(Phase.HANDED, Phase.GONE):
             if job.id in self._places and (allocation := allocation_of(job, now)):
                 self._departures.append((now, job.to_node, allocation))
-        self.groups = {group.key: group for group in group_jobs(queued, now)}
+        leaving = [
+            LocalGroup(key=f"leaving-{job_id}", jobs=(claim.job,), leaving=claim)
+            for job_id, claim in self.leaving.items()
+            if job_id not in left_out and _still_waits(job_id, claim, job_table)
+        ]
+        groups = (*leaving, *group_jobs(queued, now, self.handed_over))
+        self.groups = {group.key: group for group in groups}
         self._places = {
             job.id: (group, index)
             for group in self.groups.values()
@@ -216,7 +263,7 @@ class ClusterQueue:
     ) -> tuple[Group, ...]:
         groups = list(self.groups.values())[:GROUPS_MAX]
         nodes = {group.key: self._nodes_for(group, node, machine) for group in groups}
-        inputs = self._grouped_for, nodes, rules
+        inputs = self._grouped_for, self.leaving, nodes, rules
         if inputs != self._described[0]:
             gpus = machine.gpus if machine else ()
             described = describe_groups(groups, lambda group: nodes[group.key], rules, now, gpus)
@@ -227,6 +274,11 @@ class ClusterQueue:
         self, group: LocalGroup, own: NodeName, machine: NodeCapacity | None
     ) -> tuple[str, ...] | None:
         """Return the IDs of the nodes on which a group may claim GPUs; None for all."""
+        if group.leaving is not None:
+            able = sorted(group.leaving.nodes & {own.id, *self.peers})[:NODES_MAX]
+            return tuple(
+                node for node in able if _Claim(own.id, group.key, node) not in self._passed_over
+            )
         spec = group.spec
         nodes = [] if machine is None or missing_hardware(spec, machine) else [own]
         if self.peers and self.may_leave(group.jobs[0]):
@@ -270,7 +322,8 @@ class ClusterQueue:
                 listed_job(turn.group, turn.job_index).job,
             )
             for turn in self.plan.turns
-            if turn.is_start
+            # Only its own node knows whether a leaving job waits for another migration.
+            if turn.is_start and (turn.owner == self.own_id or not turn.group.is_leaving)
         ]
         self._claimed_since = {claim: self._claimed_since.get(claim, now) for claim in claims}
 
@@ -281,8 +334,11 @@ class ClusterQueue:
             for claim, since in self._passed_over.items()
             if abs(now - since) < PASSED_OVER_SECONDS
         }
-        for (claim, _), since in self._claimed_since.items():
-            if abs(now - since) >= TURN_SECONDS * (1 if claim.owner == self.own_id else 2):
+        delayed = {claim.job.id for claim in self.leaving.values() if claim.is_delayed}
+        for (claim, job_id), since in self._claimed_since.items():
+            if job_id in delayed:
+                self._claimed_since[claim, job_id] = now
+            elif abs(now - since) >= TURN_SECONDS * (1 if claim.owner == self.own_id else 2):
                 self._passed_over.setdefault(claim, now)
 
     def pass_over(self, job_id: JobId, node_id: str, now: float) -> None:
@@ -309,8 +365,11 @@ class ClusterQueue:
         """Return a job's group and its index there; None if it does not wait for GPUs."""
         return self._places.get(job_id)
 
-    def may_ask(self, job: Job, node_id: str) -> bool:
-        """Whether a queued job takes nothing from an earlier job if it starts on a node."""
+    def may_ask(self, job: Job, node_id: str, gpu_count: int | None = None) -> bool:
+        """Whether a waiting job takes nothing from an earlier job if it starts on a node.
+
+        `gpu_count` is the number of free GPUs that it needs there, if that is not all of its GPUs.
+        """
         if job.id not in self._places or node_id not in self._reports:
             return True
         turn = self.own_turns.get(job.id)
@@ -321,7 +380,8 @@ class ClusterQueue:
         if job.shares_gpu and self._will_join_earlier_job(job.id):
             return False
         assert job.spec is not None
-        return self.plan.spare_gpus.get(node_id, 0) >= job.spec.gpu_count
+        needed_count = job.spec.gpu_count if gpu_count is None else gpu_count
+        return self.plan.spare_gpus.get(node_id, 0) >= needed_count
 
     def nodes_to_join(self, job: Job) -> list[str]:
         """Return the IDs of the nodes that report room for a waiting job on a shared GPU."""
@@ -374,7 +434,8 @@ class ClusterQueue:
         limit = self._rules.limits_of(user).gpu_count if self._rules.limits else None
         if limit is None:
             return math.inf
-        starts = (turn.group for turn in self.plan.turns if turn.is_start)
+        turns = (turn for turn in self.plan.turns if not turn.group.is_leaving)
+        starts = (turn.group for turn in turns if turn.is_start)
         planned_count = sum(group.gpu_count for group in starts if group.user == user)
         return limit - self.plan.held_gpus.get(user, 0) - planned_count
 
@@ -382,7 +443,7 @@ class ClusterQueue:
         """Return the jobs that `at_most` or their user's GPU limit holds back, with the reason."""
         reasons = dict(self.at_most.reasons)
         for group in self.groups.values() if self._rules.limits else ():
-            if group.spec.gpu_count > self.gpus_left(group.user):
+            if group.leaving is None and group.spec.gpu_count > self.gpus_left(group.user):
                 reason = self.limit_reason(group.user)
                 reasons |= {
                     job.id: reason
@@ -435,7 +496,9 @@ class ClusterQueue:
         return requests + [
             _claim_request(turn, self._id_of(turn), self._local_position(position))
             for position, turn in enumerate(turns)
-            if self.peers and turn.node == self.own_id and self._id_of(turn) not in known
+            if (self.peers or turn.group.is_leaving)
+            and turn.node == self.own_id
+            and self._id_of(turn) not in known
         ]
 
     def _local_position(self, position: int) -> float:
@@ -485,10 +548,8 @@ class ClusterQueue:
         """Return a waiting job's position and start time; None if it has no place in the order."""
         if (place := self._places.get(job.id)) is None or not self.is_informed():
             return None
-        if self._forecast is None or abs(now - self._forecast[0]) > _FORECAST_SECONDS:
-            self._forecast = now, forecast_starts(self._reports, self._rules, now)
         group, index = place
-        start = self._forecast[1].get((self.own_id, group.key, index))
+        start = self._expected_starts(now).get((self.own_id, group.key, index))
         if start is None:
             return None
         is_starting = self.is_starting(job.id)
@@ -502,6 +563,38 @@ class ClusterQueue:
             held_gpus=None if is_starting else self.plan.held_gpus,
             gpu_limit=self._rules.limits_of(group.user).gpu_count if is_limited else None,
         )
+
+    def describe_leaving_ahead(self, job: Job, now: float) -> str:
+        """Name the running jobs that get GPUs before a queued job; empty if there is none."""
+        leaving = [
+            (node_id, group)
+            for node_id, report in self._reports.items()
+            for group in report.groups
+            if group.is_leaving
+        ]
+        if not leaving or (standing := self.standing_of(job, now)) is None:
+            return ""
+        starts = self._expected_starts(now)
+        names = [
+            f"{group.name} of {group.user}"
+            for node_id, group in leaving
+            if (start := starts.get((node_id, group.key, 0))) and start.position < standing.position
+        ]
+        if not names:
+            return ""
+        return f"behind {shortened_list(names)}, which must leave a drained node or a bad GPU"
+
+    def _expected_starts(self, now: float) -> Mapping[tuple[str, str, int], ExpectedStart]:
+        if self._forecast is None or abs(now - self._forecast[0]) > _FORECAST_SECONDS:
+            self._forecast = now, forecast_starts(self._reports, self._rules, now)
+        return self._forecast[1]
+
+
+def _still_waits(job_id: JobId, claim: LeavingClaim, job_table: JobTable) -> bool:
+    """Whether a leaving job still runs, and has no replacement on another node yet."""
+    job = job_table.get(job_id)
+    listed = job_table.get(claim.job.id)
+    return job is not None and job.is_live and (listed is None or listed.is_held)
 
 
 def _describe_job(turn: Turn) -> str:

@@ -61,6 +61,8 @@ class PreemptionRequest:
     """The victims' names, for display."""
     reading_age_seconds: float | None
     """Age of the oldest GPU reading used; None if one is missing."""
+    leaving_job: Job | None = None
+    """The job that benefits, if it is not queued here but still runs on GPUs that it must leave."""
 
     def pending_reason(self, leave: "JobActionPermit") -> str:
         """Return the pending reason shown for the queued job."""
@@ -122,6 +124,10 @@ class QueueStanding(NamedTuple):
 
 class JobScheduler(Protocol):
     """An I/O-free scheduler, called about once per second."""
+
+    def has_room_requests(self) -> bool:
+        """Whether a pass has work although no job is queued."""
+        ...
 
     def made_room(self, room: PreemptionRequest, now_unix_seconds: float) -> None:
         """Record a preemption, reserving the freed capacity and protecting the victims."""

@@ -27,6 +27,7 @@ from esnode.jobs.placement.decisions import (
     SchedulingResult,
 )
 from esnode.jobs.placement.learned_curves import LearnedCurves
+from esnode.jobs.placement.leaving import ROOM_SECONDS, RoomRequest
 from esnode.jobs.placement.machine import (
     NodeName,
     PowerHeadroom,
@@ -119,6 +120,8 @@ class LocalScheduler:
     curves: LearnedCurves = field(default_factory=LearnedCurves)
     kept: dict[JobId, Job] = field(default_factory=dict)
     """Reservations for inbound jobs, counted as running."""
+    rooms: dict[JobId, RoomRequest] = field(default_factory=dict)
+    """The requests to preempt here for jobs that must leave their GPUs."""
     policy: PreemptionPolicy = field(default_factory=PreemptionPolicy)
     why_no_preemption: Callable[[], str] = lambda: _PREEMPTION_OFF
     """Why preemption is disabled; empty if it is enabled."""
@@ -160,10 +163,16 @@ class LocalScheduler:
     ) -> NodeCapacity | None:
         """Bring the cluster's order up to date, and return the node's capacity if that is known."""
         machine = None if snapshot is None else self.machine(job_table, snapshot, now)
+        for job_id, room in list(self.rooms.items()):
+            if job_id in self.kept or abs(now - room.renewed_unix_seconds) > ROOM_SECONDS:
+                del self.rooms[job_id]
         promised = [
             job
             for job in map(job_table.get, self._preempting_nodes)
             if job and not self.queue.is_kept_out(job)
+        ]
+        promised += [
+            room.job for room in self.rooms.values() if room.is_granted
         ]
         reserved = {job.id: job for job in promised if job.phase is Phase.QUEUED} | self.kept
         capacity = machine
@@ -250,6 +259,8 @@ class LocalScheduler:
             match decision:
                 case _ if job_id not in priorities:
                     pass
+                case _ if job_id in self.rooms:
+                    preemptions.append(self._follow_room(decision, job_table, age_seconds))
                 case Placed() if job_id in over_limit:
                     waits[job_id] = (over_limit[job_id],)
                 case Placed():
@@ -276,6 +287,23 @@ class LocalScheduler:
         requests = tuple(request for request in preemptions if request is not None)
         return SchedulingResult(starts=tuple(starts), preemptions=requests, waits=waits)
 
+    def has_room_requests(self) -> bool:
+        """Whether a pass has work although no job is queued."""
+        return bool(self.rooms)
+
+    def _follow_room(
+        self, decision: Decision, job_table: JobTable, age_seconds: float | None
+    ) -> PreemptionRequest | None:
+        """Note a pass's decision on a room request, and return the preemption that it needs."""
+        room = self.rooms[JobId(decision.job)]
+        room.is_considered = True
+        room.is_ready = isinstance(decision, Placed)
+        if not isinstance(decision, Preempt):
+            return None
+        return preemption_request_of(
+            decision, job_table, age_seconds=age_seconds, leaving_job=room.job
+        )
+
     def _candidates(self, job_table: JobTable, machine: NodeCapacity, now: float) -> _Candidates:
         """Select the queued jobs that a pass considers."""
         candidates = _Candidates([], {}, {})
@@ -295,6 +323,12 @@ class LocalScheduler:
             else:
                 alike.append(job.id)
                 candidates.jobs.append((job, self._queued_request(job)))
+        waiting = {job.id for job, _ in candidates.jobs}
+        candidates.jobs.extend(
+            (room.job, self._queued_request(room.job))
+            for room in self.rooms.values()
+            if room.job.id not in waiting
+        )
         return candidates
 
     def _over_limit(
@@ -329,6 +363,11 @@ class LocalScheduler:
     def _queued_request(self, job: Job) -> ResourceRequest:
         """Build a queued job's request, including its reservation and best remote speed."""
         speed = self.pace_elsewhere(job.id)
+        room = self.rooms.get(job.id)
+        if room is not None:  # a job that must leave does not wait for faster GPUs
+            node = self.node().id or self.queue.own_id
+            request = replace(self.curves.request_of(job), patience_seconds=0.0)
+            return replace(request, room_node=node if room.is_granted else "")
         return replace(
             self.curves.request_of(job),
             room_node=self._preempting_nodes.get(job.id, ""),
@@ -339,7 +378,11 @@ class LocalScheduler:
     def made_room(self, room: PreemptionRequest, now_unix_seconds: float) -> None:
         """Record a preemption, reserving the freed capacity and protecting the victims."""
         request = room
-        self._preempting_nodes[request.for_job] = request.node
+        if request.leaving_job is None:
+            self._preempting_nodes[request.for_job] = request.node
+        elif (asked := self.rooms.get(request.for_job)) is not None:
+            asked.is_granted = True
+            self.queue.on_change()
         self.preemptions += [
             Preemption(job=victim.job, node=request.node, at_seconds=now_unix_seconds)
             for victim in request.victims
@@ -416,15 +459,16 @@ class LocalScheduler:
         machine = self.update_queue(job_table, snapshot, now_unix_seconds)
         assert machine is not None
         jobs = self._candidates(job_table, machine, now_unix_seconds).jobs
-        requests = self.queue.in_order(
-            [*jobs, (job, self.curves.request_of(job))], now_unix_seconds
-        )
+        if job.id not in self.rooms:  # a room request is among the candidates already
+            jobs.append((job, self.curves.request_of(job)))
+        requests = self.queue.in_order(jobs, now_unix_seconds)
         for decision in decide(
             requests, [_without_preemption(machine)], PreemptionHistory(), now_unix_seconds
         ):
             match decision:
                 case Placed() if decision.job == job.id:
                     self.kept[job.id] = replace(job, phase=Phase.RUNNING, gpus=decision.gpus)
+                    self.rooms.pop(job.id, None)
                     self.queue.on_change()
                     return ()
                 case Waiting() if decision.job == job.id:

@@ -1,7 +1,7 @@
 """Builds this node's `QueueReport` from its job table and its capacity."""
 
 import hashlib
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from itertools import zip_longest
 
 import msgspec
@@ -11,6 +11,7 @@ from cluster.migration.queue_rules import QueueRules
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.outcome import retry_in_seconds
 from esnode.jobs.model.spec import JobSpec, stopping_seconds
+from esnode.jobs.placement.leaving import LeavingClaim
 from esnode.jobs.placement.machine import resource_request_of, user_of
 from esnode.jobs.placement.rules.availability import availability_by_gpu
 from esnode.jobs.placement.rules.filters import unsuitable
@@ -44,6 +45,8 @@ class LocalGroup:
 
     key: str
     jobs: Sequence[Job]
+    leaving: LeavingClaim | None = None
+    """Set if the group is a running job that must leave its GPUs."""
 
     @property
     def spec(self) -> JobSpec:
@@ -63,7 +66,7 @@ def queue_age_key(job: Job) -> tuple[float, str]:
     return job.requeued_unix_seconds or job.waits_since_unix_seconds, job.id
 
 
-def _likeness(job: Job) -> tuple[object, ...]:
+def _likeness(job: Job, *, is_handed_over: bool) -> tuple[object, ...]:
     spec = job.spec
     assert spec is not None
     return (
@@ -73,17 +76,20 @@ def _likeness(job: Job) -> tuple[object, ...]:
         (spec.cpu_count, spec.memory_bytes, spec.workdir, spec.command[0]),
         (spec.nodes, spec.racks, spec.is_pinned, spec.patience_seconds, stopping_seconds(spec)),
         # A job that has run or moved has a checkpoint, a used time limit or a reason to stay.
-        job.id if job.from_node or job.history.attempts else "",
+        job.id if (job.from_node and not is_handed_over) or job.history.attempts else "",
     )
 
 
-def group_jobs(queued: Iterable[Job], now: float) -> list[LocalGroup]:
+def group_jobs(
+    queued: Iterable[Job], now: float, handed_over: Container[str] = ()
+) -> list[LocalGroup]:
     """Group the jobs that wait for GPUs. Users alternate, so that a cut keeps each user's first."""
     alike: dict[tuple[object, ...], list[Job]] = {}
     for job in sorted(queued, key=queue_age_key):
         # A server's replacement is placed by its migration.
         if job.spec and job.spec.gpu_count and not job.replaces and not retry_in_seconds(job, now):
-            alike.setdefault(_likeness(job), []).append(job)
+            likeness = _likeness(job, is_handed_over=job.id in handed_over)
+            alike.setdefault(likeness, []).append(job)
     groups = [
         LocalGroup(key=hashlib.sha256(ascii(likeness).encode()).hexdigest()[:12], jobs=jobs)
         for likeness, jobs in alike.items()
@@ -133,6 +139,7 @@ def describe_groups(
                 shared_bytes=spec.gpu_memory_bytes if spec.is_gpu_shared else 0,
                 jobs_per_gpu=jobs_per_gpu(spec.gpu_memory_bytes, gpus) if spec.is_gpu_shared else 1,
                 nodes=nodes_of(group),
+                is_leaving=group.leaving is not None,
                 jobs=tuple(_describe_waiting(request, now) for request in requests),
                 unlisted_count=len(group.jobs) - len(requests),
             )

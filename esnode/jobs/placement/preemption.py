@@ -24,12 +24,16 @@ STOPPING_LEVELS = ("L4", "L6")
 
 
 def preemption_request_of(
-    preempt: Preempt, job_table: JobTable, *, age_seconds: float | None
+    preempt: Preempt,
+    job_table: JobTable,
+    *,
+    age_seconds: float | None,
+    leaving_job: Job | None = None,
 ) -> PreemptionRequest | None:
     """Build the preemption request; None if the plan only throttles."""
     if any(victim.level not in STOPPING_LEVELS for victim in preempt.victims):
         return None
-    waiting_job = job_table.get(JobId(preempt.job))
+    waiting_job = leaving_job or job_table.get(JobId(preempt.job))
     assert waiting_job is not None
     targets = []
     for victim in preempt.victims:
@@ -57,6 +61,7 @@ def preemption_request_of(
         victims=tuple(targets),
         victims_shown=", ".join(shown(job_table.get(target.job), target.job) for target in targets),
         reading_age_seconds=age_seconds,
+        leaving_job=leaving_job,
     )
 
 

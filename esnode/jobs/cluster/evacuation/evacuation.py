@@ -8,7 +8,7 @@ are the control plane's rules for automatic actions: they grant or refuse a *per
 audit log.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
@@ -34,6 +34,7 @@ from cluster.migration.policy import (
 )
 from esnode.base.beat import next_snapshot
 from esnode.base.state_file import StateFile
+from esnode.jobs.cluster.evacuation.claims import GpuClaims, MustLeave
 from esnode.jobs.cluster.evacuation.evictions import (
     Authorize,
     BackendLoad,
@@ -75,6 +76,10 @@ class EvacuationGuardrails(Protocol):
         """Request a permit for the proposed migration (`wish`) to the node named `to`."""
         ...
 
+    def would_refuse(self, migration: MigrationProposal) -> bool:
+        """Whether `ask` would refuse a migration now. Records nothing."""
+        ...
+
     async def follow(
         self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
     ) -> None:
@@ -111,6 +116,8 @@ class Evacuator:
     """Whether the migration controller may act. If not, no marker is written to shared storage."""
     restarts: LocalRestarts | None = None
     """Restarts a job on other GPUs of this node; None if that is not available."""
+    claims: GpuClaims | None = None
+    """Claims GPUs in the cluster's order; without it, a job moves only to GPUs that are free."""
     forecasts: RackForecasts | None = None
     """Without them, a move for power counts only the speed of the job that moves."""
     uncooled_gpus: Callable[[], Collection[str]] = tuple
@@ -142,9 +149,53 @@ class Evacuator:
                     # Only a drain moves a queued job, and a queue can be long.
                     phases = OWNED_PHASES if conditions.drain_reason else LIVE_PHASES
                     proposals = propose(conditions, list(map(self._describe, self._jobs(phases))))
+                for proposal in proposals:
+                    if self.claims and self.claims.is_due(JobId(proposal.job)):
+                        self.evictions.retry_now(proposal.job)
                 refused = await self.evictions.request_all(self, proposals)
-                self.held = tuple(request.as_blocked(reason) for request, reason in refused)
+                await self._renew_claims([request for request, _ in refused])
+                self.held = tuple(
+                    request.as_blocked(self._with_claim(request, reason))
+                    for request, reason in refused
+                )
                 await next_snapshot(POLL_SECONDS)
+
+    async def _renew_claims(self, refused: Sequence[EvictionRequest]) -> None:
+        """Claim GPUs for the running jobs that must leave, and lack only a destination."""
+        if self.claims is None:
+            return
+        urgent = [request for request in refused if self._must_leave(request)]
+        leaving = []
+        for request in self.evictions.unhindered(self, urgent):
+            job = self.work.find(JobId(request.job))
+            leaving.append(
+                MustLeave(
+                    job=job,
+                    may_migrate=not self._why_no_migration(job),
+                    avoided_gpus=self._bad_gpus()
+                    if self._may_restart(job, request.cause)
+                    else None,
+                )
+            )
+        await self.claims.renew(leaving, is_delayed=bool(urgent) and self.evictions.is_busy)
+
+    def _must_leave(self, request: EvictionRequest) -> bool:
+        """A job can stay where it is only short of power, or where a lower limit may cool it."""
+        job = self.work.job_table.get(JobId(request.job))
+        if job is None or job.phase is not Phase.RUNNING or not job.gpus:
+            return False
+        if request.cause is Cause.HEAT and set(job.gpus).isdisjoint(self.uncooled_gpus()):
+            return False
+        is_urgent = request.cause in (Cause.DRAIN, Cause.FAULT, Cause.HEAT)
+        return is_urgent and not self.rules.would_refuse(request.as_proposal())
+
+    def _with_claim(self, request: EvictionRequest, reason: str) -> str:
+        claim = self.claims.describe(JobId(request.job)) if self.claims else ""
+        return f"{claim}; {reason}" if claim else reason
+
+    def _bad_gpus(self) -> set[str]:
+        conditions = self.condition()
+        return {*conditions.hot, *conditions.failing}
 
     async def _persist_history(self, file: StateFile[list[float]]) -> None:
         logged_error = ""
@@ -274,12 +325,15 @@ class Evacuator:
         restarts = self.restarts
         assert restarts is not None
         assert self._nursery is not None
-        conditions = self.condition()
-        avoided = {*conditions.hot, *conditions.failing}
+        avoided = self._bad_gpus()
         try:
             gpus = restarts.choose_gpus(job, avoided)
         except EvictionRefused as refused:
             raise EvictionRefused(f"{refused}; {why_no_peer}") from None
+        new_count = sum(gpu.uuid not in job.gpus for gpu in gpus)
+        if self.claims and not self.claims.may_take(job.id, self.scheduler.queue.own_id, new_count):
+            reason = "this node's free GPUs are reserved for jobs ahead in the queue"
+            raise EvictionRefused(f"{reason}; {why_no_peer}")
         target = f"GPU {', '.join(str(gpu.index) for gpu in gpus)} of this node"
         permit = await self.rules.ask(proposal.as_proposal(), job, target)
         if permit.refusal:
@@ -302,7 +356,11 @@ class Evacuator:
         """Return the best destination and any effect on other jobs, or raise `EvictionRefused`."""
         if reason := self._why_no_migration(job):
             raise EvictionRefused(reason)
-        options = [option for option in await self.scheduler.rank_nodes(job) if not option.is_own]
+        ready_node = self.claims.ready_node(job.id) if self.claims else ""
+        ranked = await self.scheduler.rank_nodes(job, include=ready_node)
+        options = [option for option in ranked if not option.is_own]
+        if self.claims:
+            options = self.claims.in_turn(job, options)
         best = _best_option(options)
         effect = await self._require_gain(job, best) if cause is Cause.SHORTAGE else ""
         # The preflight check can write a marker to shared storage, so a dry run skips it.

@@ -14,6 +14,8 @@ import trio
 
 from cluster.base.structs import replace
 from cluster.migration.policy import (
+    OUTGOING_MAX,
+    RACK_OUTGOING_MAX,
     STEADY_SECONDS,
     EvictionRequest,
     MigrationCandidate,
@@ -92,6 +94,25 @@ class Evictions:
         if reason := self._checker(backend)(proposal):
             raise EvictionRefused(reason)
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether the next migration must wait for those of this node or its rack."""
+        peers_count = self._conditions().peers_migrating_count
+        return self.active_count >= OUTGOING_MAX or peers_count >= RACK_OUTGOING_MAX
+
+    def unhindered(
+        self, backend: MigrationBackend, proposals: Sequence[EvictionRequest]
+    ) -> list[EvictionRequest]:
+        """Return the proposals that wait only for a destination or for other migrations."""
+        if not proposals:
+            return []
+        check = self._checker(backend, is_lasting_only=True)
+        return [proposal for proposal in proposals if not check(proposal)]
+
+    def retry_now(self, job: str) -> None:
+        """End the delay after a job's failed attempt."""
+        self._refusals = {key: entry for key, entry in self._refusals.items() if key[0] != job}
+
     async def request(
         self,
         backend: MigrationBackend,
@@ -131,13 +152,19 @@ class Evictions:
             blocked.append((proposal, reason))
         return tuple(blocked)
 
-    def _checker(self, backend: MigrationBackend) -> Callable[[EvictionRequest], str]:
+    def _checker(
+        self, backend: MigrationBackend, *, is_lasting_only: bool = False
+    ) -> Callable[[EvictionRequest], str]:
         """Read the node's state once, to check any number of proposals."""
         now = self._clock()
         conditions = self._conditions()
         if not self._has_peers():  # Slurm and Kubernetes need no esnode cluster
             conditions = replace(conditions, why_unable="", steady_seconds=STEADY_SECONDS)
         loads = [migration_backend.load() for migration_backend in self.backends]
+        outgoing_count = sum(load.active_count for load in loads)
+        if is_lasting_only:
+            conditions = replace(conditions, peers_migrating_count=0)
+            outgoing_count = 0
         # The offset converts Unix times to the monotonic clock.
         offset = now - self._unix_clock()
         moves_at = [at + offset for load in loads for at in load.moved_unix_seconds]
@@ -150,10 +177,10 @@ class Evictions:
                 backend.candidate(proposal),
                 proposal.cause,
                 moves_at_seconds=moves_at,
-                outgoing_count=sum(load.active_count for load in loads),
+                outgoing_count=outgoing_count,
                 job_count=sum(load.job_count for load in loads),
                 now=now,
             )
-            return reason or last_refusal
+            return reason if reason or is_lasting_only else last_refusal
 
         return check

@@ -23,7 +23,7 @@ from esnode.jobs.placement.decisions import JobActionPermit
 from esnode.jobs.placement.local_scheduler import LocalScheduler
 from esnode.jobs.placement.rules.filters import fit
 from esnode.jobs.placement.rules.machine import GpuCapacity, release
-from esnode.model.job_states import Phase
+from esnode.model.job_states import LIVE_PHASES, Phase
 
 POLL_SECONDS = 0.1
 KILL_SECONDS = 120.0
@@ -60,6 +60,27 @@ class LocalRestarts:
 
     def choose_gpus(self, job: Job, avoided: Collection[str]) -> tuple[GpuCapacity, ...]:
         """Return the GPUs on which the job could start now. Raises `EvictionRefused`."""
+        return self._gpus_without(job, avoided, [job.id])
+
+    def fits_now(self, job: Job, avoided: Collection[str]) -> bool:
+        """Whether the job could start on other GPUs now."""
+        return self._fits_without(job, avoided, [job.id])
+
+    def could_fit(self, job: Job, avoided: Collection[str]) -> bool:
+        """Whether the job could start on other GPUs once the node's other jobs have ended."""
+        live = self._workloads.job_table.held(*LIVE_PHASES)
+        return self._fits_without(job, avoided, [*(one.id for one in live), *self._scheduler.kept])
+
+    def _fits_without(self, job: Job, avoided: Collection[str], ended: Collection[str]) -> bool:
+        try:
+            self._gpus_without(job, avoided, ended)
+        except EvictionRefused:
+            return False
+        return True
+
+    def _gpus_without(
+        self, job: Job, avoided: Collection[str], ended: Collection[str]
+    ) -> tuple[GpuCapacity, ...]:
         workloads = self._workloads
         if workloads.snapshot is None:
             raise EvictionRefused("this node has no telemetry yet")
@@ -67,7 +88,7 @@ class LocalRestarts:
             raise EvictionRefused(f"job starts are blocked here: {workloads.gate.reason}")
         now = workloads.unix_now()
         machine = self._scheduler.machine(workloads.job_table, workloads.snapshot, now)
-        machine = release(machine, [job.id])
+        machine = release(machine, ended)
         gpus = tuple(
             replace(gpu, is_taking_work=False) if gpu.uuid in avoided else gpu
             for gpu in machine.gpus
@@ -85,6 +106,7 @@ class LocalRestarts:
         self._history.append((job.id, now))
         # The local scheduler treats the GPUs of a job in `kept` as allocated.
         self._scheduler.kept[job.id] = replace(job, gpus=tuple(gpu.uuid for gpu in gpus))
+        self._scheduler.rooms.pop(job.id, None)
         self.active.add(job.id)
 
     async def restart(self, job: Job, reason: str, permit: JobActionPermit) -> tuple[bool, str]:

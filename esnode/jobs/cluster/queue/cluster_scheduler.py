@@ -35,6 +35,7 @@ from esnode.jobs.cluster.queue.node_selection import (
     can_preempt_on,
     candidates,
     fastest_of,
+    fits_when_empty,
     preemption_nodes,
     rank,
     why_patient,
@@ -53,9 +54,9 @@ from esnode.jobs.placement.learned_curves import LearnedCurves
 from esnode.jobs.placement.local_scheduler import LocalScheduler
 from esnode.jobs.placement.machine import resource_request_of
 from esnode.jobs.placement.requirements import is_selected
-from esnode.jobs.placement.rules.filters import fit
-from esnode.jobs.placement.rules.machine import NodeCapacity, release
+from esnode.jobs.placement.rules.machine import NodeCapacity
 from esnode.jobs.placement.rules.patience import NodeSpeed, is_patient
+from esnode.jobs.placement.rules.queue_report import NODES_MAX
 from esnode.jobs.placement.rules.queueing import order
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.sharing import SHARED_JOBS_MAX
@@ -262,6 +263,11 @@ class ClusterScheduler:
         """Return why no node starts a queued job; empty if one can, or only this node counts."""
         if self.queue.is_kept_out(job):
             return ""
+        reason = self._cluster_wait_reason(job, local_reason)
+        leaving = self.queue.describe_leaving_ahead(job, self.unix_clock())
+        return "; ".join(filter(None, (reason, leaving)))
+
+    def _cluster_wait_reason(self, job: Job, local_reason: str) -> str:
         if reason := self._searched_wait_reason(job, local_reason):
             return reason
         # A job far back in the queue makes no search, and this node's GPUs are not its only ones.
@@ -377,17 +383,39 @@ class ClusterScheduler:
         checked = self._without_refusing(job, options)
 
         async def check(index: int, option: NodeOption) -> None:
-            node = NodeId(bytes.fromhex(option.node))
-            # A slow check rules out nothing: the migration repeats it before the stop.
-            with trio.move_on_after(_PREFLIGHT_SECONDS):
-                if reason := await self.outbound.checkpoint_of.refusal_reason(job, node):
-                    checked[index] = replace(option, score=None, reason=reason, terms=())
+            if reason := await self.why_refused(job, NodeId(bytes.fromhex(option.node))):
+                checked[index] = replace(option, score=None, reason=reason, terms=())
 
         async with trio.open_nursery() as nursery:
             for index, option in enumerate(checked):
                 if option.score is not None and not option.is_own:
                     nursery.start_soon(check, index, option)
         return sorted(checked, key=lambda option: option.score is None)
+
+    async def why_refused(self, job: Job, node: NodeId) -> str:
+        """Return why a peer would refuse a job or its checkpoint even with free capacity."""
+        if reason := self.outbound.why_avoided(job.id, node):
+            return reason
+        # A slow check rules out nothing: the migration repeats it before the stop.
+        with trio.move_on_after(_PREFLIGHT_SECONDS):
+            return await self.outbound.checkpoint_of.refusal_reason(job, node)
+        return ""
+
+    async def all_capacities(self, job: Job) -> list[NodeCapacity]:
+        """Return the capacity of every peer that a job may use, up to the size of one order."""
+        own = self.peers.own()
+        if own is None or job.spec is None:
+            return []
+        peers = [
+            peer
+            for peer in self.peers.others()
+            if peer.is_live
+            and peer.is_healthy
+            and not peer.why_unsupported
+            and is_selected(job.spec, peer.node_id.hex(), peer.name, peer.rack)
+        ]
+        peers.sort(key=lambda peer: peer.rack != own.rack)
+        return await self._ask_all(peers[:NODES_MAX], job.owner)
 
     def _without_refusing(self, job: Job, options: Sequence[NodeOption]) -> list[NodeOption]:
         """Rule out the peers that keep refusing the job, so that the next best one is tried."""
@@ -516,7 +544,7 @@ class ClusterScheduler:
     def _has_just_arrived(self, job: Job) -> bool:
         """Prevents two equally ranked nodes from passing a job back and forth."""
         since = self.unix_clock() - job.submitted_unix_seconds
-        return bool(job.from_node) and 0.0 <= since < BEGIN_SECONDS
+        return self.queue.is_placed_here(job) and 0.0 <= since < BEGIN_SECONDS
 
     def _hold_back(self, job: Job) -> None:
         """Delay a local start for the first search only."""
@@ -665,11 +693,8 @@ class ClusterScheduler:
     ) -> None:
         """Keep a job from holding the GPUs of peers that would refuse it even when empty."""
         unable = search_state.feasibility.unable if search_state.feasibility else {}
-        # A peer does not report what its jobs reserve, and the order accounts for that itself.
-        gpus_only = replace(request, cpu_count=0, memory_bytes=0)
         for machine in machines if self._turn_node(job.id) else ():
-            empty = release(machine, [holder for gpu in machine.gpus for holder in gpu.holders])
-            if machine.name in unable or fit(gpus_only, empty).packing is None:
+            if machine.name in unable or not fits_when_empty(request, machine):
                 self.queue.pass_over(job.id, machine.node, self.unix_clock())
 
     async def _without_unable(
@@ -740,7 +765,7 @@ class ClusterScheduler:
     ) -> None:
         """Send a job, at most once, to a node where it can preempt, unless it can do so locally."""
         job = self.work.job_table.get(job_id)
-        if job is None or job.from_node:
+        if job is None or self.queue.is_placed_here(job):
             return
         request = self.curves.request_of(job)
         if reports.own is not None and can_preempt_on(request, reports.own):

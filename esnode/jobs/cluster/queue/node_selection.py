@@ -8,11 +8,11 @@ prefers to wait for faster GPUs for a while, so full nodes matter to it too.
 from collections.abc import Mapping, Sequence
 from itertools import islice, zip_longest
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.federation.peers import PeerNode
 from esnode.jobs.placement.rules.decide import explain_places
 from esnode.jobs.placement.rules.filters import can_join, fit, gpu_refusal, usable_gpus
-from esnode.jobs.placement.rules.machine import NodeCapacity
+from esnode.jobs.placement.rules.machine import NodeCapacity, release
 from esnode.jobs.placement.rules.patience import NodeSpeed, best_speed, worth_taking
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.reservations import ReservationTable
@@ -132,6 +132,19 @@ def rank(
         for machine in machines
     ]
     return sorted(options, key=_order)
+
+
+def fits_when_empty(need: ResourceRequest, machine: NodeCapacity) -> bool:
+    """Return whether a job's GPUs would fit on a node once the node's jobs have ended."""
+    # A peer does not report what its jobs reserve, and the order accounts for that itself.
+    gpus_only = replace(need, cpu_count=0, memory_bytes=0)
+    empty = release(machine, [holder for gpu in machine.gpus for holder in gpu.holders])
+    return fit(gpus_only, empty).packing is not None
+
+
+def could_run_on(need: ResourceRequest, machine: NodeCapacity) -> bool:
+    """Return whether a node accepts jobs of this user, and has the GPUs for this one."""
+    return not machine.gate_reason and fits_when_empty(need, machine)
 
 
 def can_preempt_on(need: ResourceRequest, machine: NodeCapacity) -> bool:

@@ -110,7 +110,8 @@ class QueueExchange:
         queue = self.scheduler.queue
         if not queue.report.has_waiting_jobs or self.is_informed():
             return {}
-        jobs = [job for group in queue.groups.values() for job in group.jobs if not job.from_node]
+        groups = (group for group in queue.groups.values() if group.leaving is None)
+        jobs = [job for group in groups for job in group.jobs if not queue.is_placed_here(job)]
         jobs += (
             job for job in self.work.job_table.held(Phase.QUEUED) if job.spec and job.spec.at_most
         )
@@ -196,7 +197,8 @@ class QueueExchange:
                     await trio.sleep(_BATCH_SECONDS)
 
     def _send_due(self, nursery: trio.Nursery) -> None:
-        is_idle = self._waiting_since is None and not self.work.job_table.held(Phase.QUEUED)
+        has_jobs = self.work.job_table.held(Phase.QUEUED) or self.scheduler.queue.leaving
+        is_idle = self._waiting_since is None and not has_jobs
         links = self._links.values()
         if is_idle and not any(self._is_subscribed(link) or link.held_there for link in links):
             self.scheduler.queue.held_for_peers = ()

@@ -13,6 +13,9 @@ A job that fits starts, on its own node if possible. The first job that does not
 free GPUs of the node on which it is expected to start first. A later job is *backfilled* onto those
 GPUs if its time limit ends before the limits of the node's other jobs let the holder start.
 
+A running job that must leave its GPUs waits like a queued job. Its present GPUs do not lower its
+user's rank, and the move is exempt from the user's limit, because it adds no GPU.
+
 The result only says who may ask: a node still allocates its own GPUs, and a job still has one
 owner, so a stale report cannot run a job twice.
 """
@@ -66,7 +69,9 @@ def plan_queue(
     """
     state = QueueState(reports, rules)
     turns = tuple(state.take_turns(now))
-    return Plan(turns=turns, spare_gpus=state.spare_gpus, held_gpus=dict(state.held_gpus))
+    held_gpus = state.held_gpus.copy()
+    held_gpus.update(state.leaving_gpus)
+    return Plan(turns=turns, spare_gpus=state.spare_gpus, held_gpus=dict(held_gpus))
 
 
 @dataclass(slots=True, kw_only=True)
@@ -176,6 +181,12 @@ class QueueState:
         self._latest_start = max(self._last_starts.values(), default=0.0)
         """Stands in for the clock in the choice of a hold, on which all nodes must agree."""
         self._add_jobs_in_transit()
+        self.leaving_gpus: Counter[str] = Counter()
+        """By user: the GPUs of the jobs that must leave, which `held_gpus` leaves out."""
+        for report in self._reports.values():
+            for group in report.groups:
+                if group.is_leaving and group.jobs[0].job not in self._placed:
+                    self.leaving_gpus[group.user] += group.gpu_count
         self._first_indices: dict[tuple[str, str], int] = {}
         """By node and group key: how many of the group's jobs `start` has removed."""
         users = {group.user for report in reports.values() for group in report.groups}
@@ -209,8 +220,9 @@ class QueueState:
         hold_count = 0
         while (rooms or needed_at.keys() & idle.keys()) and (turn := order.next_turn()):
             group = turn.group
-            limit = self._gpu_limits.get(group.user)
-            if limit is not None and order.held_gpus[group.user] + group.gpu_count > limit:
+            limit = None if group.is_leaving else self._gpu_limits.get(group.user)
+            held_count = order.held_gpus[group.user] + order.leaving_gpus[group.user]
+            if limit is not None and held_count + group.gpu_count > limit:
                 continue
             lendable = {
                 node: idle[node]
@@ -258,6 +270,8 @@ class QueueState:
         self.allocations[turn.node].append(allocation)
         self._free_gpus[turn.node] -= group.gpu_count
         self.held_gpus[group.user] += group.gpu_count
+        if group.is_leaving:
+            self.leaving_gpus[group.user] -= group.gpu_count
         self._last_starts[group.user] = max(self._last_starts.values(), default=0.0) + 1
         self._first_indices[turn.owner, group.key] = turn.job_index + 1
         return allocation
@@ -310,6 +324,7 @@ class _Order:
     def __init__(self, state: QueueState) -> None:
         self._state = state
         self.held_gpus = Counter(state.held_gpus)
+        self.leaving_gpus = Counter(state.leaving_gpus)
         self._last_starts = dict(state._last_starts)
         self._latest_start = max(self._last_starts.values(), default=0.0)
         self._heads: dict[str, list[_Head]] = {}
@@ -345,6 +360,8 @@ class _Order:
         `job_count` is the number of the group's jobs that will share these GPUs.
         """
         self.held_gpus[turn.group.user] += turn.group.gpu_count
+        if turn.group.is_leaving:
+            self.leaving_gpus[turn.group.user] -= turn.group.gpu_count
         self._latest_start += 1
         self._last_starts[turn.group.user] = self._latest_start
         self._add(turn.owner, self._last_group_number, turn.job_index + job_count)

@@ -68,6 +68,9 @@ class Group(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The GPU memory that each job declares, if the jobs share a GPU."""
     jobs_per_gpu: Annotated[int, msgspec.Meta(ge=1, le=1024)] = 1
     """How many of the jobs one GPU is expected to serve."""
+    is_leaving: bool = False
+    """The group is one running job that must leave its GPUs. They are not among the report's
+    allocations, so that even an agent that ignores this field gives the job its turn."""
 
 
 class Allocation(msgspec.Struct, frozen=True, array_like=True):
