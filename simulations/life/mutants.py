@@ -428,6 +428,10 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="a job whose turn has come on another node is not sent there",
         inject=_returning("esnode.jobs.placement.cluster_queue:ClusterQueue.may_ask", False),
     ),
+    "leaving-job-claims-nothing": Mutant(
+        summary="a job on a drained node moves only to a GPU that no queued job wants",
+        inject=_returning("esnode.jobs.placement.cluster_queue:ClusterQueue.set_leaving", None),
+    ),
     "wait-covers-one-job": Mutant(
         summary="a wait for a name ends with the first job of that name",
         inject=lambda: patch(

@@ -17,7 +17,7 @@ from esnode.jobs.model.job import Owner
 from esnode.jobs.placement.local_scheduler import LocalScheduler
 from esnode.jobs.placement.rules.filters import MARGIN_CELSIUS_MIN
 from esnode.model.job_states import OWNED_PHASES
-from simulations.life import operations
+from simulations.life import maintenance_operations, operations
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.expectations import Job
 from simulations.life.hardware import Process
@@ -28,6 +28,9 @@ from simulations.life.server import Server
 _START_SECONDS = 7
 """A job starts this soon after its turn has come."""
 _RECOVERY_SECONDS = 15
+_CLAIM_SECONDS = 45
+"""A job that must leave claims GPUs again this soon after a fault."""
+_MOVE_SECONDS = 20
 _PREFIX = "user-"
 _ROUNDS = count(1)
 
@@ -102,6 +105,26 @@ def backfill(life: Cluster, node: str, fault: str) -> None:
     queue.finish_oldest()
     queue.check_starts({wide})
     queue.expect(login, f"job wait {first} {short}", 0)
+    queue.clear(server)
+
+
+@operation("queue", 1, node=NODES, fault=("none", "agent-kill", "partition"))
+def drain_crowded(life: Cluster, node: str, fault: str) -> None:
+    """Drain a node of a full cluster. The next free GPU goes to its job, and not to the queue."""
+    server = life.running(node)
+    others = [other for other in life.servers.values() if other is not server]
+    if not others or life.expected.drained or not _shares_one_queue(life):
+        raise Skip
+    queue = _CentralQueue(life)
+    owner, filler, student = queue.users
+    leaving = queue.submit(server, owner, 1, "--priority 8 --preemptible")
+    life.expected.jobs[leaving].may_restart = True
+    queue.check_starts({leaving})
+    fillers = {queue.submit(server, filler, 1) for _ in range(sum(queue.capacity.values()) - 1)}
+    queue.check_starts(fillers)
+    queue.submit(server, student, 1, "--priority 1")
+    queue.check_drain(leaving, fault)
+    life.expected.jobs[leaving].is_stop_requested = True
     queue.clear(server)
 
 
@@ -281,6 +304,40 @@ class _CentralQueue:
         elif (late := sorted(due - started())) and self._is_comparable:
             self._life.fail("starvation", f"{late} still wait, although their GPUs are free")
         self.forget_started()
+
+    def check_drain(self, leaving: str, fault: str) -> None:
+        """Drain the node of a job, and end a job elsewhere. Only that job may start then."""
+        life = self._life
+        running = [(server, process) for server, process in self._processes() if not process.end]
+        source = next((server for server, process in running if process.name == leaving), None)
+        ending = next((pair for pair in running if pair[0] is not source), None)
+        if source is None or ending is None or life.violations:
+            return
+        self._note_interference()
+        try:
+            maintenance_operations.drain(life, source.name)
+        except Skip:
+            return
+        if fault == "agent-kill":
+            operations.restart(life, source.name, "kill")
+        elif fault == "partition":
+            with suppress(Skip):
+                operations.isolate(life, source.name)
+                wait(life, 8)
+                operations.heal(life)
+        wait(life, 4 if fault == "none" else _CLAIM_SECONDS)
+        is_comparable = self._is_comparable
+        before = len(self._processes())
+        if not ending[1].end:
+            ending[0].hardware.finish(ending[1])
+        life.wait_for(lambda: len(self._processes()) > before, seconds=_MOVE_SECONDS)
+        started = [process.name for _, process in self._processes()[before:]]
+        with suppress(Skip):
+            maintenance_operations.undrain(life, source.name, source.name)
+        wait(life, 2)
+        self._note_interference()
+        if is_comparable and self._is_comparable and started != [leaving]:
+            life.fail("queue-order", f"{started} got the freed GPU, but {leaving} must leave")
 
     def clear(self, server: Server) -> None:
         """Cancel the users' jobs, and restore the default order."""

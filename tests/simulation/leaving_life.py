@@ -5,8 +5,10 @@ because it permanently replaces the clock, threads and network.
 """
 
 import sys
+from types import SimpleNamespace
 
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
+from esnode.jobs.cluster.evacuation.evictions import BackendLoad
 from esnode.jobs.cluster.evacuation.room import ROOM_RPC
 from simulations.life import operations
 from simulations.life.cluster import Cluster
@@ -170,7 +172,7 @@ def queued_jobs_leave(folder):
 def queued_jobs_stay_beside_older_agents(folder):
     cluster = BusyCluster(folder, THREE_NODES, queue_on="n1")
     for name in ("n2", "n3"):
-        del cluster.life.servers[name].agent.cluster.rpc_handlers[ROOM_RPC]
+        del cluster.life.servers[name].agent._components.cluster.rpc_handlers[ROOM_RPC]
     cluster.sign("cluster drain n1 --wait 30s")
     cluster.finish("n3-0")
 
@@ -188,6 +190,21 @@ def preempts(folder):
     cluster.assert_moved_to(jobs["train"][0])
     assert jobs["train"][0] != "n1", jobs
     assert sorted(jobs[name][1] for name in ("n2-0", "n3-0")) == ["queued", "running"], jobs
+
+
+def turn_outlasts_another_migration(folder):
+    """Jobs leave one at a time, so a job may have to keep its GPU idle for a while."""
+    cluster = BusyCluster(folder, THREE_NODES)
+    evictions = cluster.life.servers["n1"].agent.migration.evacuator.evictions
+    slow_migration = SimpleNamespace(load=lambda: BackendLoad(1, 1, ()))
+    evictions.backends.append(slow_migration)
+    cluster.sign("cluster drain n1 --wait 10s")
+    cluster.finish("n2-0", seconds=60)
+    assert cluster.started_low() == []
+
+    evictions.backends.remove(slow_migration)
+    cluster.sleep(10)
+    cluster.assert_moved_to("n2")
 
 
 def faulty_gpu(folder):
@@ -248,6 +265,7 @@ SCENARIOS = (
     queued_jobs_leave,
     queued_jobs_stay_beside_older_agents,
     preempts,
+    turn_outlasts_another_migration,
     faulty_gpu,
     faulty_gpu_on_own_node,
     preempts_on_own_node,

@@ -162,6 +162,7 @@ FAULTS = {
     "wide-job-holds-nothing": (TWO_GPUS_EACH, "wait 3; crowd n1 none none", "queue-order"),
     "backfill-ignores-limits": (TWO_GPUS_EACH, "wait 3; backfill n1 none", "queue-order"),
     "extension-delays-holder": (TWO_GPUS_EACH, "wait 3; backfill n1 agent-kill", "queue-command"),
+    "leaving-job-claims-nothing": (THREE_NODES, "wait 3; drain-crowded n1 none", "queue-order"),
     "wait-covers-one-job": (THREE_NODES, "wait 3; sweep n1 name none none", "true-wait"),
     "wait-hides-failures": (THREE_NODES, "wait 3; sweep n1 me early none", "true-wait"),
     "wait-stays-on-one-node": (THREE_NODES, "wait 3; sweep n1 ids none move-and-down", "late-wait"),
@@ -320,6 +321,14 @@ def test_wait_for_a_sweep_gives_its_true_result(words):
 @pytest.mark.parametrize("fault", ["none", "agent-kill"])
 def test_short_job_is_backfilled_and_cannot_delay_the_holder(fault):
     assert "every start was compared" in transcript(TWO_GPUS_EACH, f"wait 3; backfill n1 {fault}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["none", "agent-kill", "partition"])
+def test_freed_gpu_goes_to_the_job_of_a_drained_node(fault):
+    text = transcript(THREE_NODES, f"wait 3; drain-crowded n1 {fault}")
+
+    assert "every start was compared" in text
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ class LeavingClaim:
     nodes: frozenset[str]
     """The IDs of the nodes that could take the job."""
     is_delayed: bool = False
-    """A migration is in progress that must end first, so the job keeps a turn that it cannot use."""
+    """Another migration must end first, so the job keeps a turn that it cannot use yet."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

@@ -13,9 +13,10 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
+from esnode.base.inputs.errors import shortened_list
 from esnode.federation.peers import PeerRequestFailed
 from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
-from esnode.jobs.cluster.queue.node_selection import rank
+from esnode.jobs.cluster.queue.node_selection import could_run_on, rank
 from esnode.jobs.inventory.holders import describe_holders
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.replicas import may_overlap, original_of
@@ -170,12 +171,27 @@ async def _plan_job(
     }
     options = rank(request, None, list(machines.values()), now)
     if not options or options[0].score is None:
+        if step := await _plan_wait(scheduler, job):
+            return step
         reasons = "".join(f"; {option.name}: {option.reason}" for option in options[:3])
         return DrainStep(job=job.id, name=job.name, detail=f"no other node can run it{reasons}")
     best = machines[options[0].node]
     filled[best.node] = apply_allocation(request, best, fit(request, best), now)
     effect = effect_of_move(scheduler.work, job)
     return DrainStep(job=job.id, name=job.name, destination=best.shown, detail=effect)
+
+
+async def _plan_wait(scheduler: ClusterScheduler, job: Job) -> DrainStep | None:
+    """Plan a job for which no node has room now; None if no node could ever take it."""
+    request = scheduler.curves.request_of(job)
+    machines = await scheduler.all_capacities(job)
+    able = [machine.shown for machine in machines if could_run_on(request, machine)]
+    if not able:
+        return None
+    if job.phase is Phase.QUEUED:
+        return DrainStep(job=job.id, name=job.name, destination=able[0], detail="still queued")
+    detail = f"no other node can run it now; it would wait for room on {shortened_list(able)}"
+    return DrainStep(job=job.id, name=job.name, detail=detail)
 
 
 def effect_of_move(work: WorkloadManager, job: Job) -> str:
