@@ -169,6 +169,34 @@ def queued_jobs_leave(folder):
     assert cluster.started_low() == ["low-0"]
 
 
+def job_that_waits_for_another_leaves(folder):
+    cluster = BusyCluster(folder, THREE_NODES)
+    cluster.submit("n1", "next", "--priority 5 --after n2-0")
+    cluster.sign("cluster drain n1 --wait 5s")
+    assert cluster.jobs()["next"][0] != "n1"
+
+    cluster.finish("n2-0")
+    cluster.assert_moved_to("n2")
+    cluster.finish("n3-0")
+    assert cluster.jobs()["next"] == ("n3", "running")
+
+
+def limited_job_leaves(folder):
+    cluster = BusyCluster(folder, THREE_NODES, train=f"{SAVING} --at-most 1")
+    cluster.sign("cluster drain n1 --wait 10s")
+    cluster.finish("n2-0")
+
+    cluster.assert_moved_to("n2")
+
+
+def shared_job_leaves(folder):
+    cluster = BusyCluster(folder, THREE_NODES, train=f"{SAVING} --shared --gpu-memory 6GB")
+    cluster.sign("cluster drain n1 --wait 10s")
+    cluster.finish("n2-0")
+
+    cluster.assert_moved_to("n2")
+
+
 def queued_jobs_stay_beside_older_agents(folder):
     cluster = BusyCluster(folder, THREE_NODES, queue_on="n1")
     for name in ("n2", "n3"):
@@ -264,6 +292,9 @@ SCENARIOS = (
     unsuitable_node_is_not_claimed,
     queued_jobs_leave,
     queued_jobs_stay_beside_older_agents,
+    job_that_waits_for_another_leaves,
+    limited_job_leaves,
+    shared_job_leaves,
     preempts,
     turn_outlasts_another_migration,
     faulty_gpu,

@@ -170,8 +170,8 @@ class JobAdmission:
             return refusal
         if not self.work.gate.is_open:
             return f"job starts are blocked on the node: {self.work.gate.reason}"
-        if job in self.scheduler.queue.handed_over:  # it joins the queue, and needs no capacity
-            return ""
+        if self.scheduler.queue.expects_handover(JobId(job), self.unix_clock()):
+            return ""  # the job joins the queue, and needs no capacity
         decoded = decode_job(work)
         stored_job = Job(
             id=JobId(job),

@@ -66,6 +66,8 @@ DEPARTURE_SECONDS = 2.0
 _FORECAST_SECONDS = 10.0
 _HANDOVER_SECONDS = 120.0
 """How long a drained peer's queued job is expected."""
+_HANDOVER_RESERVE_SECONDS = 15.0
+"""A later reservation may be for the same job after it has started, which needs free GPUs."""
 _STANDALONE = "this machine"
 _NO_PLAN = Plan(turns=(), spare_gpus={}, held_gpus={})
 
@@ -148,6 +150,10 @@ class ClusterQueue:
         """Let a drained peer's job into this node's queue without free capacity."""
         self._forget_handovers(job_table, now)
         self.handed_over[job_id] = now
+
+    def expects_handover(self, job_id: JobId, now: float) -> bool:
+        """Whether a reservation is for the queued job that a drained peer has just announced."""
+        return abs(now - self.handed_over.get(job_id, -math.inf)) < _HANDOVER_RESERVE_SECONDS
 
     def _forget_handovers(self, job_table: JobTable, now: float) -> None:
         """Keep the jobs that are on their way or still wait."""

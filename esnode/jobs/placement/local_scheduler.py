@@ -171,9 +171,7 @@ class LocalScheduler:
             for job in map(job_table.get, self._preempting_nodes)
             if job and not self.queue.is_kept_out(job)
         ]
-        promised += [
-            room.job for room in self.rooms.values() if room.is_granted
-        ]
+        promised += [room.job for room in self.rooms.values() if room.is_granted]
         reserved = {job.id: job for job in promised if job.phase is Phase.QUEUED} | self.kept
         capacity = machine
         if snapshot is not None and machine is not None:
