@@ -425,7 +425,9 @@ def test_free_gpus_are_counted_only_for_a_job_that_can_use_any(needs, reason) ->
         peers={"n2": None},
         place_of=lambda job: None,
         is_starting=lambda job: False,
+        is_kept_out=lambda job: False,
         describe_free_gpus=lambda: "6 of the cluster's 16 GPUs free",
+        describe_leaving_ahead=lambda job, now: "",
     )
     job = scheduler.work.job_table.get(JOB)
 
