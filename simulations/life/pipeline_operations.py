@@ -27,7 +27,7 @@ _ROUNDS = count(1)
     1,
     node=NODES,
     end=("success", "failure", "cancel"),
-    fault=("none", "agent-kill", "partition", "move", "stop", "drain", "recover"),
+    fault=("none", "agent-kill", "partition", "move", "stop", "drain", "recover", "recover-first"),
 )
 def pipeline(life: Cluster, node: str, end: str, fault: str) -> None:
     """Submit a job elsewhere, and on a node one job with --after and one with --after-any."""
@@ -172,21 +172,39 @@ class _Jobs:
             life.run(server, f"job resume {self._ids[running]}")
         elif fault == "drain":
             self._drain()
-        elif fault == "recover" and len(self.others) > 1:
-            operations.destroy(life, login.name, "server")
-            self.login = self.others.pop()
-            wait(life, 20)
-            operations.recover(life, self.login.name)
-            self._is_comparable &= not life.unrecovered
+        elif fault == "recover":
+            self._lose(login)
+        elif fault == "recover-first":
+            self._lose(life.process(running)[0])
         wait(life, 2 * _EVENT_SECONDS)
 
+    def _lose(self, server: Server) -> None:
+        life = self._life
+        if len(self.others) < 2:
+            raise Skip
+        operations.destroy(life, server.name, "server")
+        self.login, *self.others = (one for one in (self.login, *self.others) if one is not server)
+        wait(life, 20)
+        operations.recover(life, self.login.name)
+        self._is_comparable &= not life.unrecovered
+
     def _drain(self) -> None:
+        """Drain the login node while the other nodes have no free GPU."""
         agent = self.login.agent
         assert agent is not None
+        fillers = [
+            self.submit(server, f"filler-{server.name}-{index}", f"--gpus 1 --node {server.name}")
+            for server in self.others
+            for index in range(len(server.hardware.gpus))
+        ]
+        wait(self._life, _EVENT_SECONDS)
         drain(self._life, self.login.name)
         self._drained = self.login.name
         table = agent.work.job_table
         self.expect(lambda: not table.held(Phase.QUEUED), "a waiting job blocks a drain")
+        for name in fillers:
+            self._life.expected.jobs[name].is_stop_requested = True
+            self._life.run(self.login, f"job cancel {self._ids.pop(name)}")
 
     def expect(self, condition: Callable[[], bool], violation: str) -> None:
         """Fail unless the condition comes true soon, or other events explain why it does not."""

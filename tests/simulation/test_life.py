@@ -848,6 +848,7 @@ def test_server_without_a_slot_may_cause_a_throttle_under_a_fallback():
                 "pipeline n1 success partition",
                 "pipeline n1 success drain",
                 "pipeline n1 success recover",
+                "pipeline n1 failure recover-first",
                 "limited-sweep n1 0 agent-kill",
                 "limited-sweep n1 1 move",
                 "limited-sweep n1 1 drain",

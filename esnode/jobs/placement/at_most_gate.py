@@ -76,9 +76,7 @@ class AtMostGate:
 
 
 def _takes_part(job: Job) -> bool:
-    """A server's replacement must be able to start beside the original."""
-    has_limit = job.spec is not None and job.spec.at_most > 0
-    return has_limit and not (job.awaits_predecessors or job.replaces)
+    return job.spec is not None and job.spec.at_most > 0 and not job.awaits_predecessors
 
 
 def _has_resources(reserved: Job) -> bool:

@@ -1,4 +1,4 @@
-"""Judges from the nodes' records of a job whether the jobs that wait for it may go on. No I/O."""
+"""Decides from the nodes' records of a job whether the jobs that wait for it may go on. No I/O."""
 
 from collections.abc import Mapping
 from enum import Enum, auto
@@ -45,7 +45,7 @@ def owner_of(records: Mapping[NodeId | None, PeerJobRecord]) -> tuple[NodeId | N
 
 
 def finding_of(record: PeerJobRecord) -> Finding:
-    """Judge the record of the job's owner."""
+    """Evaluate the record of the job's owner."""
     if record.phase != Phase.ENDED:
         return Finding(Outcome.OPEN, f"is {record.phase}")
     if record.result == Result.SUCCEEDED:

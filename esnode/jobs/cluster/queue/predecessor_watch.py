@@ -123,7 +123,7 @@ class PredecessorWatch:
         backups = await self.held_jobs(()) if is_any_missing and not silent else ()
         stranded = {held.backup.job: held.backup.node_name for held in backups}
         for job_id, known in self._known.items():
-            known.finding = self._judge(job_id, records[job_id], silent, stranded.get(job_id))
+            known.finding = self._evaluate(job_id, records[job_id], silent, stranded.get(job_id))
         for job_id in {self._shown_predecessor(job) for job in self._waiting()}:
             await self._look_up_name(job_id)
         if any(map(self._record_for, self._waiting())):
@@ -149,7 +149,7 @@ class PredecessorWatch:
             records[row.job][None] = row
         return records, silent
 
-    def _judge(
+    def _evaluate(
         self, job_id: str, records: _Records, silent: Sequence[str], removed_node: str | None
     ) -> Finding:
         known = self._known[job_id]
