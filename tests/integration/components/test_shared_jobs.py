@@ -11,6 +11,7 @@ from esnode.jobs.document import summarize
 from esnode.jobs.inventory.gpu_contexts import GpuContexts
 from esnode.jobs.inventory.gpu_memory import used_bytes
 from esnode.jobs.inventory.workloads import list_workloads
+from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.state import job_of, state_of
 from esnode.model.job_states import Phase
 from tests.support.harness.control.cooling_bench import MOVABLE, OWNER, CoolingBench
@@ -116,3 +117,25 @@ async def test_a_process_beyond_the_listed_ones_keeps_its_job(
         )
 
         assert sorted(used_bytes(workload, reading) for workload in workloads) == [4 * GB, 5 * GB]
+
+
+async def test_small_jobs_cannot_keep_a_gpu_from_an_earlier_job(
+    tmp_path: Path, mock_clock: MockClock
+):
+    bench = CoolingBench(tmp_path, mock_clock, spec="h100x1")
+    async with bench.life() as life:
+
+        async def submit(spec):
+            job = await life.work.submit(spec, OWNER)
+            await bench.run(3)
+            return job.id
+
+        first = await submit(SHARED)
+        whole = await submit(replace(SHARED, is_gpu_shared=False))
+        later = await submit(SHARED)
+        assert "a job ahead in the queue waits" in life.work.view(later).waits[0]
+
+        await life.work.stop(first, StopPurpose.CANCEL, by="alice", reason="enough")
+
+        await bench.run_until(lambda: life.work.find(whole).is_live, 30)
+        assert life.work.find(later).phase is Phase.QUEUED
