@@ -752,7 +752,7 @@ class WorkloadManager:
         runner = self.runners.get(job_id)
         return () if runner is None or runner.seen is None else runner.seen.pids
 
-    def _neighbour_pids(self, job: Job) -> set[int]:
+    def _sharer_pids(self, job: Job) -> set[int]:
         """Return the processes of the other jobs on a job's shared GPU."""
         others = (other for other in self.live_jobs() if other.id != job.id)
         return {pid for other in others if other.gpus == job.gpus for pid in self.pids_of(other.id)}
@@ -823,7 +823,7 @@ class WorkloadManager:
                 use_of=deps.meter.use_of,
                 why_left_on_gpus=deps.why_left_on_gpus,
                 other_work_on_gpus=deps.other_work_on_gpus,
-                neighbour_pids=self._neighbour_pids,
+                sharer_pids=self._sharer_pids,
             ),
             job.id,
         )

@@ -43,13 +43,13 @@ class JobChecks:
 
     def _check_sharing(self, server: Server, process: Process) -> None:
         """Only shared jobs meet on a GPU, and their declared memory fits."""
-        neighbours = [
+        sharers = [
             other for other in server.hardware.running if set(other.gpus) & set(process.gpus)
         ]
-        if not neighbours:
+        if not sharers:
             return
-        declared = [other.shared_bytes for other in (process, *neighbours)]
-        names = f"{process.name} joins {', '.join(other.name for other in neighbours)}"
+        declared = [other.shared_bytes for other in (process, *sharers)]
+        names = f"{process.name} joins {', '.join(other.name for other in sharers)}"
         self._cluster.trace(names)
         if not all(declared):
             self._cluster.fail("exclusive-gpu", f"{names}, but not all of them share their GPU")

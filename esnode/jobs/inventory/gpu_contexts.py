@@ -32,9 +32,9 @@ class GpuContexts:
         """Describe any of these pids still listed on these GPUs; empty if none."""
         return await self._ask(gpus, partial(_describe_contexts, pids)) if pids else ""
 
-    async def other_work(self, gpus: Collection[str], neighbour_pids: Collection[int] = ()) -> str:
+    async def other_work(self, gpus: Collection[str], sharer_pids: Collection[int] = ()) -> str:
         """Name a process that still works on these GPUs, except those of a shared GPU's jobs."""
-        return await self._ask(gpus, partial(_describe_work, neighbour_pids))
+        return await self._ask(gpus, partial(_describe_work, sharer_pids))
 
     async def _ask(self, gpus: Collection[str], describe: _Describe) -> str:
         if not gpus:
@@ -73,16 +73,16 @@ def _describe_contexts(pids: Collection[int], gpu: str, reading: GpuReading) -> 
     return ""
 
 
-def _describe_work(neighbour_pids: Collection[int], gpu: str, reading: GpuReading) -> str:
+def _describe_work(sharer_pids: Collection[int], gpu: str, reading: GpuReading) -> str:
     # Utilization lags behind an exit, and would make a desktop's processes count as work.
     for process in replace(reading, utilization_ratio=None).work_processes:
         name = process.name or "a hidden process"
-        if _MPS_SERVER not in name and process.pid not in neighbour_pids:
+        if _MPS_SERVER not in name and process.pid not in sharer_pids:
             return f"{name} (pid {process.pid}) still uses {gpu}"
     return ""
 
 
-async def no_other_work(gpus: Collection[str], neighbour_pids: Collection[int]) -> str:
+async def no_other_work(gpus: Collection[str], sharer_pids: Collection[int]) -> str:
     """Report no process; used when there is no GPU driver."""
     return ""
 

@@ -96,7 +96,7 @@ class RunnerDependencies:
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
     other_work_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = no_other_work
     """Names a process that still works on these GPUs; empty if none does."""
-    neighbour_pids: Callable[[Job], Collection[int]] = lambda job: ()
+    sharer_pids: Callable[[Job], Collection[int]] = lambda job: ()
     """Returns the processes of the other jobs on a job's shared GPU."""
 
 
@@ -381,8 +381,8 @@ class JobRunner:
         self.error = f"the job has not released its GPUs: {left}" if left else ""
         if left:
             return None
-        neighbour_pids = self._deps.neighbour_pids(self.job)
-        other = await self._deps.other_work_on_gpus(self.job.gpus, neighbour_pids)
+        sharer_pids = self._deps.sharer_pids(self.job)
+        other = await self._deps.other_work_on_gpus(self.job.gpus, sharer_pids)
         if not other:
             return end
         if is_requeued(replace(self.job, stop=self._stop), end):

@@ -7,6 +7,7 @@ import pytest
 from trio.testing import MockClock
 
 from cluster.base.structs import replace
+from esnode.jobs.cluster.queries.listing_wire import decode_job_list, encode_job_list, listed
 from esnode.jobs.document import summarize
 from esnode.jobs.inventory.gpu_contexts import GpuContexts
 from esnode.jobs.inventory.gpu_memory import used_bytes
@@ -70,9 +71,11 @@ async def test_only_the_job_above_its_memory_is_stopped(tmp_path: Path, mock_clo
         summary = summarize(life.work.view(greedy))
         assert summary["peak_gpu_memory_bytes"] == 20 * GB
         assert summary["mean_gpu_utilization_ratio"] is None
+        (row,), _ = decode_job_list(encode_job_list([listed(life.work.view(greedy))], 0))
+        assert (row.mean_gpu_percent, row.peak_gpu_mebibytes) == (None, round(20 * GB / 2**20))
 
 
-async def test_neighbours_divide_the_energy(tmp_path: Path, mock_clock: MockClock):
+async def test_shared_jobs_divide_the_energy(tmp_path: Path, mock_clock: MockClock):
     bench = BenchWithProcesses(tmp_path, mock_clock)
     async with bench.life() as life:
         jobs = await start_two(bench, life, 5 * GB)
@@ -85,7 +88,7 @@ async def test_neighbours_divide_the_energy(tmp_path: Path, mock_clock: MockCloc
         assert sum(view.run_energy_joules for view in views) == pytest.approx(20 * 600, rel=0.1)
 
 
-async def test_a_neighbour_is_no_escaped_process(tmp_path: Path, mock_clock: MockClock):
+async def test_another_shared_job_is_no_escaped_process(tmp_path: Path, mock_clock: MockClock):
     bench = BenchWithProcesses(tmp_path, mock_clock)
     contexts = GpuContexts(lambda: bench.driver)
     bench.driver.set_load(bench.gpus[0], 1.0, sharers=((11, GB), (12, GB)))

@@ -375,6 +375,8 @@ class Evacuator:
         """Describe the gain of a move for power. Raise `EvictionRefused` if it is not worth it."""
         if self.work.is_capped_by_own_limits(job):
             raise EvictionRefused("the job runs at its own power limit, so no node is faster")
+        if job.shares_gpu:
+            raise EvictionRefused("the job shares its GPU, so the gain of a move is unknown")
         candidate = self._describe(job)
         since = self.condition().short_since_seconds
         short_seconds = 0.0 if since is None else self.clock() - since

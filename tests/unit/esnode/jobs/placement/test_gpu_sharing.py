@@ -81,7 +81,7 @@ def test_a_job_says_why_it_does_not_join(request_fields, gpu_fields, reason):
     assert reason in waiting.lines[0]
 
 
-def test_a_shared_job_preempts_only_as_many_neighbours_as_it_needs():
+def test_a_shared_job_preempts_only_as_many_jobs_as_it_needs():
     running = tuple(
         RunningJob(job=f"0-{number}", gpus=("g0",), is_preemptible=True, is_idempotent=True)
         for number in range(3)

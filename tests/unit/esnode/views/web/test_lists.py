@@ -143,3 +143,20 @@ def test_any_cookie_and_any_time_are_shown_or_unknown(name, offset, moment):
 
     assert clock.name
     assert clock.text(moment) is None or ":" in clock.text(moment)
+
+
+async def test_shared_gpu_shows_what_is_left_and_an_ended_job_its_gpu_use():
+    served = documents()
+    served["/v1/cluster/gpus"]["gpus"][0] |= {"is_shared": True, "shared_left_bytes": 3 * 2**30}
+    (running,) = served["/v1/cluster/jobs"]["jobs"]
+    ended = {key: value for key, value in running.items() if key != "scheduler"}
+    ended |= {"id": "10", "state": "succeeded", "phase": "ended", "speed_ratio": None}
+    ended |= {"started_at": "2020-03-01T22:00:00Z", "ended_at": "2020-03-01T23:30:00Z"}
+    served["/v1/cluster/jobs"]["jobs"].append(ended | {"peak_gpu_memory_bytes": 5 * 2**30})
+    pages = pages_of(served)
+
+    job = visible_text(await pages.html("job=10"))
+
+    assert "Shared, 3.0 GiB left" in visible_text(await pages.html("view=gpus"))
+    assert "GPU memory 5.0 GiB" in job
+    assert "GPU use -" in job
