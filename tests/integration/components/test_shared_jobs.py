@@ -142,3 +142,19 @@ async def test_small_jobs_cannot_keep_a_gpu_from_an_earlier_job(
 
         await bench.run_until(lambda: life.work.find(whole).is_live, 30)
         assert life.work.find(later).phase is Phase.QUEUED
+
+
+async def test_an_urgent_shared_job_preempts_one_job_of_a_full_gpu(
+    tmp_path: Path, mock_clock: MockClock
+):
+    bench = CoolingBench(tmp_path, mock_clock, spec="h100x1")
+    async with bench.life() as life:
+        spec = replace(SHARED, gpu_memory_bytes=25 * GB, is_preemptible=True)
+        jobs = [(await life.work.submit(spec, OWNER)).id for _ in range(3)]
+        await bench.run_until(lambda: len(life.work.live_jobs()) == 3, 10)
+
+        urgent = await life.work.submit(replace(spec, priority=8), OWNER)
+
+        await bench.run_until(lambda: life.work.find(urgent.id).is_live, 60)
+        await bench.run(10)
+        assert [life.work.find(job).phase for job in jobs].count(Phase.QUEUED) == 1
