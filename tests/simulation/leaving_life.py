@@ -68,12 +68,15 @@ class BusyCluster:
         jobs = self.jobs()
         return [name for name in jobs if name.startswith("low") and jobs[name][1] != "queued"]
 
-    def break_gpu(self, kind="needs-reset"):
-        server, process = self.life.process("train")
-        gpu = next(job for job in server.agent.work.job_table if job.name == "train").gpus[0]
+    def break_gpu(self, kind="needs-reset", job="train"):
+        server, process = self.life.process(job)
+        gpu = next(one for one in server.agent.work.job_table if one.name == job).gpus[0]
         server.hardware.apply(FaultInjected(gpu=gpu, kind=kind))
         self.sleep(45)
         return process
+
+    def is_claiming(self):
+        return bool(self.life.servers["n1"].agent.work.deps.scheduler.queue.leaving)
 
     def assert_moved_to(self, node):
         assert self.jobs()["train"] == (node, "running"), self.jobs()
@@ -82,6 +85,8 @@ class BusyCluster:
 
 def drain(folder):
     cluster = BusyCluster(folder, THREE_NODES)
+    cluster.submit("n1", "waiting", "--priority 1")
+    preview = cluster.text("cluster drain n1 --dry-run")
     progress = cluster.sign("cluster drain n1 --wait 10s")
     why_train = cluster.text("why train")
     why_low = cluster.text("why low-0")
@@ -90,6 +95,8 @@ def drain(folder):
     cluster.assert_moved_to("n3")
     assert "it keeps running until it gets 1 GPU on n2, n3 (position 1" in progress, progress
     assert "it keeps running until it gets 1 GPU" in why_train, why_train
+    assert "would wait for room on n2, n3" in preview, preview
+    assert "would move to n2: still queued" in preview, preview
     assert "behind train of" in why_low, why_low
 
 
@@ -262,6 +269,34 @@ def preempts_on_own_node(folder):
     assert cluster.jobs()["n1-1"][1] == "queued"
 
 
+def uncooled_gpu(folder, cooling_ratio=0.15):
+    cluster = BusyCluster(folder, THREE_NODES)
+    operations.cooling(cluster.life, "n1", cooling_ratio)
+    assert cluster.life.wait_for(cluster.is_claiming, seconds=600), cluster.text("why train")
+    cluster.finish("n2-0")
+
+    cluster.assert_moved_to("n2")
+
+
+def gpu_shut_down_by_heat(folder):
+    uncooled_gpu(folder, cooling_ratio=0.05)
+
+
+def wide_job_holds_gpus(folder):
+    """A job of two GPUs on a node with two cannot restart there, and holds another node's."""
+    cluster = BusyCluster(folder, TWO_GPUS_EACH)
+    cluster.run("job cancel low-* train n1-1")
+    cluster.sleep(10)
+    cluster.submit("n1", "wide", f"--priority 8 {SAVING} --gpus 2")
+    cluster.submit("n2", "low-3", "--priority 1")
+    cluster.break_gpu(job="wide")
+    cluster.finish("n2-0", seconds=60)
+    cluster.finish("n2-1")
+
+    assert cluster.jobs()["wide"] == ("n2", "running"), cluster.jobs()
+    assert cluster.jobs()["low-3"][0] == "n1", cluster.jobs()
+
+
 def repair_ends_the_claim(folder):
     cluster = BusyCluster(folder, THREE_NODES)
     cluster.break_gpu()
@@ -300,6 +335,9 @@ SCENARIOS = (
     faulty_gpu,
     faulty_gpu_on_own_node,
     preempts_on_own_node,
+    uncooled_gpu,
+    gpu_shut_down_by_heat,
+    wide_job_holds_gpus,
     repair_ends_the_claim,
     pause_ends_the_claim,
 )

@@ -19,7 +19,7 @@ def test_hot_job_restarts_once_a_gpu_is_free_and_why_explains_the_wait(tmp_path)
     def wait_for_why(name, text):
         def is_explained():
             done = run_esnode(tmp_path, f"--state-dir={rack.state_dir(NODE)}", "why", name)
-            return f"{name} is not moved: {text}" in " ".join(done.stdout.split())
+            return text in " ".join(done.stdout.split()).partition(f"{name} is not moved: ")[2]
 
         wait_until(is_explained, seconds=120, why=text)
 

@@ -185,7 +185,7 @@ async def _plan_wait(scheduler: ClusterScheduler, job: Job) -> DrainStep | None:
     """Plan a job for which no node has room now; None if no node could ever take it."""
     request = scheduler.curves.request_of(job)
     machines = await scheduler.all_capacities(job)
-    able = [machine.shown for machine in machines if could_run_on(request, machine)]
+    able = sorted(machine.shown for machine in machines if could_run_on(request, machine))
     if not able:
         return None
     if job.phase is Phase.QUEUED:

@@ -67,6 +67,7 @@ AUTOMATIC_CAUSES = tuple(c.word for c in (Cause.FAULT, Cause.HEAT, Cause.SHORTAG
 """Causes of automatic migrations, which are rate limited per hour."""
 MOVE_SECONDS = 30.0
 """Assumed migration duration until one has been measured."""
+_NO_DESTINATION = "no other node can run the job"
 
 
 class EvacuationGuardrails(Protocol):
@@ -184,14 +185,28 @@ class Evacuator:
         job = self.work.job_table.get(JobId(request.job))
         if job is None or job.phase is not Phase.RUNNING or not job.gpus:
             return False
-        if request.cause is Cause.HEAT and set(job.gpus).isdisjoint(self.uncooled_gpus()):
+        if request.cause is Cause.HEAT and self._may_limit_cool(job):
             return False
         is_urgent = request.cause in (Cause.DRAIN, Cause.FAULT, Cause.HEAT)
         return is_urgent and not self.rules.would_refuse(request.as_proposal())
 
+    def _may_limit_cool(self, job: Job) -> bool:
+        """No limit helps a GPU that is at its lowest already, or that the heat has shut down."""
+        work = self.work
+        if work.snapshot is None:
+            return True
+        machine = self.scheduler.local_scheduler.machine(
+            work.job_table, work.snapshot, work.unix_now()
+        )
+        answering = {gpu.uuid for gpu in machine.gpus if gpu.is_up}
+        return answering.difference(self.uncooled_gpus()).issuperset(job.gpus)
+
     def _with_claim(self, request: EvictionRequest, reason: str) -> str:
         claim = self.claims.describe(JobId(request.job)) if self.claims else ""
-        return f"{claim}; {reason}" if claim else reason
+        if not claim:
+            return reason
+        # The claim names the nodes that can run the job once they have room.
+        return "; ".join(filter(None, (claim, reason.removesuffix(_NO_DESTINATION).rstrip("; "))))
 
     def _bad_gpus(self) -> set[str]:
         conditions = self.condition()
@@ -437,7 +452,7 @@ def _best_option(options: list[NodeOption]) -> NodeOption:
     best = next((option for option in options if option.score is not None), None)
     if best is None:
         reasons = "; ".join(f"{option.name}: {option.reason}" for option in options[:3])
-        raise EvictionRefused(f"no other node can run the job{reasons and ': '}{reasons}")
+        raise EvictionRefused(f"{_NO_DESTINATION}{reasons and ': '}{reasons}")
     return best
 
 
