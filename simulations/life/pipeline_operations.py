@@ -55,9 +55,11 @@ def pipeline(life: Cluster, node: str, end: str, fault: str) -> None:
 
 @operation("pipelines", 1, node=NODES, gpus=(0, 1), fault=("none", "agent-kill", "move", "drain"))
 def limited_sweep(life: Cluster, node: str, gpus: int, fault: str) -> None:
-    """Submit runs with --at-most on all nodes, and end them one by one."""
+    """Submit runs with --at-most on all nodes, behind two that fit none. End them one by one."""
     jobs = _Jobs(life, node)
     options = f"--gpus {gpus} --at-most {_AT_MOST}"
+    jobs.submit(jobs.login, "too-wide", f"--gpus 16 --force --at-most {_AT_MOST}")
+    jobs.submit(jobs.login, "no-node", f"--node absent --force --at-most {_AT_MOST}")
     servers = cycle([jobs.login, *jobs.others])
     runs = {jobs.submit(next(servers), f"run{number}", options) for number in range(_RUNS)}
     finished: set[str] = set()
@@ -98,6 +100,8 @@ class _Jobs:
             raise Skip
         self._is_comparable = True
         self._drained = ""
+        self.unrunnable: set[str] = set()
+        """The IDs of the jobs that were forced into the queue."""
 
     def is_undisturbed(self) -> bool:
         """Whether every node may start jobs, and sees every other node."""
@@ -120,6 +124,8 @@ class _Jobs:
         command = f"job submit --name {name} --preemptible --json {options} -- true"
         self._ids[name] = self._life.run(server, command).document.get("id", "")
         self._is_comparable &= bool(self._ids[name])
+        if "--force" in options:
+            self.unrunnable.add(self._ids[name])
         self._life.loop.sleep(0.2)
         return name
 
@@ -201,7 +207,10 @@ class _Jobs:
         drain(self._life, self.login.name)
         self._drained = self.login.name
         table = agent.work.job_table
-        self.expect(lambda: not table.held(Phase.QUEUED), "a waiting job blocks a drain")
+        self.expect(
+            lambda: all(job.id in self.unrunnable for job in table.held(Phase.QUEUED)),
+            "a waiting job blocks a drain",
+        )
         for name in fillers:
             self._life.expected.jobs[name].is_stop_requested = True
             self._life.run(self.login, f"job cancel {self._ids.pop(name)}")
@@ -220,6 +229,7 @@ class _Jobs:
             waits = server.agent.work.waits if server.agent else {}
             for job_id, reasons in waits.items():
                 is_own_reason = reasons[0].startswith(("waits for ", "--at-most "))
+                is_own_reason |= job_id in self.unrunnable
                 if job_id in self._ids.values() and not is_own_reason:
                     return True
         return False

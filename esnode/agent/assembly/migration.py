@@ -281,6 +281,7 @@ def _connect_queue(
     queue.is_moving = lambda job: job in migration.outbound.migrations
     queue.on_change = exchange.wake
     if migration.is_sending:
+        queue.has_able_node = migration.scheduler.has_able_node
         queue.may_leave = migration.scheduler.may_claim_elsewhere
         exchange.on_new_plan = migration.scheduler.follow_plan
 

@@ -1,6 +1,6 @@
 """Keeps this node's jobs out of the queue's order while their `at_most` is reached. No I/O."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import field
 from itertools import chain
 
@@ -34,6 +34,7 @@ class AtMostGate:
     """This node's running and admitted jobs."""
     _departures: dict[JobId, tuple[float, LimitedJob]] = field(default_factory=dict)
     """The admitted jobs that have left for another node, and when."""
+    _stuck: frozenset[JobId] = frozenset()
     _inputs: tuple[object, ...] = ()
 
     def update(
@@ -41,6 +42,7 @@ class AtMostGate:
         job_table: JobTable,
         reserved: Collection[Job],
         peer_reports: Iterable[QueueReport],
+        is_stuck: Callable[[Job], bool],
         now: float,
     ) -> None:
         """`reserved` are the jobs for which this node keeps capacity, inbound or already queued."""
@@ -48,12 +50,18 @@ class AtMostGate:
         self._follow_departures(job_table, remote, now)
         moving = [job for _, job in self._departures.values()]
         moving += (_describe(job, is_reserved=True) for job in reserved if _has_resources(job))
-        inputs = job_table, job_table.revision, moving, remote
+        # Only an admitted job looks for a node, so only such a job can turn out to be stuck.
+        tried = filter(None, map(job_table.get, self._stuck.union(self._admitted)))
+        self._stuck = frozenset(
+            job.id for job in tried if job.phase is Phase.QUEUED and is_stuck(job)
+        )
+        inputs = job_table, job_table.revision, moving, remote, self._stuck
         if inputs == self._inputs:
             return
         self._inputs = inputs
         jobs = [job for job in job_table.held(*OWNED_PHASES) if _takes_part(job)]
-        own = admitted_jobs(chain(moving, map(_describe, jobs)))
+        described = (_describe(job, is_stuck=job.id in self._stuck) for job in jobs)
+        own = admitted_jobs(chain(moving, described))
         self.listed = tuple(own[:LIMITED_JOBS_MAX])
         admitted = {job.job: job for job in admitted_jobs(chain(own, remote))}
         self._admitted = {job.id: admitted[job.id] for job in jobs if job.id in admitted}
@@ -86,7 +94,7 @@ def _has_resources(reserved: Job) -> bool:
     return reserved.phase is Phase.QUEUED or len(reserved.gpus) == reserved.spec.gpu_count
 
 
-def _describe(job: Job, *, is_reserved: bool = False) -> LimitedJob:
+def _describe(job: Job, *, is_reserved: bool = False, is_stuck: bool = False) -> LimitedJob:
     assert job.spec is not None
     return LimitedJob(
         job=job.id,
@@ -96,6 +104,7 @@ def _describe(job: Job, *, is_reserved: bool = False) -> LimitedJob:
         since_seconds=max(0.0, queue_age_key(job)[0]),
         is_running=job.is_live and not is_reserved,
         is_reserved=is_reserved,
+        is_stuck=is_stuck,
     )
 
 

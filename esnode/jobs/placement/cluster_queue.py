@@ -10,6 +10,7 @@ gives it, its group is *passed over* on that node for a while, so that the GPUs 
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import field
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -99,6 +100,8 @@ class ClusterQueue:
     """Whether this node starts jobs."""
     may_leave: Callable[[Job], bool] = lambda job: False
     """Whether a queued job can be sent to another node."""
+    has_able_node: Callable[[JobId], bool | None] = lambda job: None
+    """Whether any node could run a queued job if it were idle; None if no search has asked."""
     is_moving: Callable[[JobId], bool] = lambda job: True
     """Whether a job of this node has a migration in progress."""
     is_informed: Callable[[], bool] = lambda: True
@@ -186,7 +189,10 @@ class ClusterQueue:
         rules = self.rules()
         # With a turn, a job in a hung folder would keep GPUs from the jobs behind it.
         left_out = frozenset(job.id for job in reserved).union(waiting_for_folders(job_table))
-        self.at_most.update(job_table, reserved, (peer.report for peer in self.peers.values()), now)
+        peer_reports = (peer.report for peer in self.peers.values())
+        self.at_most.update(
+            job_table, reserved, peer_reports, partial(self._is_stuck, machine), now
+        )
         self._regroup(job_table, left_out.union(self.at_most.reasons), now)
         self._pass_over_stalled(now)
         staying = (job for job in job_table.held(*LIVE_PHASES) if job.id not in self.leaving)
@@ -219,6 +225,12 @@ class ClusterQueue:
         }
         self._note_claims(now)
         self.on_change()
+
+    def _is_stuck(self, machine: NodeCapacity | None, job: Job) -> bool:
+        """Whether no node could run a queued job. Without a search, only this node counts."""
+        if (has_able_node := self.has_able_node(job.id)) is not None:
+            return not has_able_node
+        return bool(machine and job.spec and missing_hardware(job.spec, machine))
 
     def _has_backfill_expired(self, now: float) -> bool:
         """Whether a job that has not started yet would no longer end before the holder's start."""

@@ -255,6 +255,12 @@ class ClusterScheduler:
         search_state = self._sought.get(job)
         return NodeSpeed() if search_state is None else search_state.pace
 
+    def has_able_node(self, job: JobId) -> bool | None:
+        """Whether any node could run a queued job if it were idle; None if that is not known."""
+        search_state = self._sought.get(job)
+        feasibility = search_state.feasibility if search_state else None
+        return None if feasibility is None else bool(feasibility.able)
+
     def looked_for(self, job: JobId) -> PlacementSearch | None:
         """Return the job's last search result, if any."""
         return self._looked.get(job)

@@ -2,7 +2,8 @@
 
 A user's running jobs with that field are counted first. The waiting ones follow, and each is
 *admitted* and counted if the count is still below its own `at_most`. Jobs that already have
-resources reserved go first, and then the others by priority and age.
+resources reserved go first, and then the others by priority and age. A job that no node can run
+goes last, or it would keep its user's other jobs waiting for ever.
 """
 
 from collections import Counter
@@ -24,5 +25,12 @@ def admitted_jobs(jobs: Iterable[LimitedJob]) -> list[LimitedJob]:
     return admitted
 
 
-def _rank(job: LimitedJob) -> tuple[bool, bool, int, float, str]:
-    return not job.is_running, not job.is_reserved, -job.priority, job.since_seconds, job.job
+def _rank(job: LimitedJob) -> tuple[bool, bool, bool, int, float, str]:
+    return (
+        not job.is_running,
+        not job.is_reserved,
+        job.is_stuck,
+        -job.priority,
+        job.since_seconds,
+        job.job,
+    )

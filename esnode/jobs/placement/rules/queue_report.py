@@ -98,6 +98,8 @@ class LimitedJob(msgspec.Struct, frozen=True, array_like=True):
     is_running: bool = False
     is_reserved: bool = False
     """Some node keeps resources for the job."""
+    is_stuck: bool = False
+    """No node could run the job now, even if it were idle."""
 
 
 class SharedGpu(msgspec.Struct, frozen=True, array_like=True):
