@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.support.harness.agent.agents import needs_root, wait_until
+from tests.support.harness.agent.agents import NotInTime, needs_root, wait_until
 from tests.support.harness.machines.shared_machine import shared_machine
 
 pytestmark = [
@@ -42,9 +42,13 @@ def machine():
 
 
 def wait_for_text(machine, user, command, text):
-    wait_until(
-        lambda: text in machine.attempt(user, on("n2", command)).stdout, seconds=60, why=text
-    )
+    try:
+        wait_until(
+            lambda: text in machine.attempt(user, on("n2", command)).stdout, seconds=60, why=text
+        )
+    except NotInTime as error:
+        error.add_note(machine.attempt(user, on("n2", f"{command}; esnode jobs --wide")).stdout)
+        raise
 
 
 def test_a_failed_pipeline_names_the_cause_and_continues_after_a_resume(machine):

@@ -850,6 +850,9 @@ class ClusterScheduler:
 
     def _drop_stale_state(self) -> None:
         """Drop state of dequeued jobs and stale capacity reports."""
+        # A job that `wake` held back may have ceased to be due before its search could begin.
+        for job_id in self._awaiting_first_search.keys() - self._searching:
+            del self._awaiting_first_search[job_id]
         if self._pruned_revision != self.work.job_table.revision:
             self._pruned_revision = self.work.job_table.revision
             waiting = {job.id for job in self.work.job_table.held(Phase.QUEUED)}
