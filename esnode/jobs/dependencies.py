@@ -92,6 +92,8 @@ class WorkloadDependencies:
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
     notify: Callable[[str, Job, str], None] = lambda kind, job, line: None
     """Called for every job event with its kind, the job and a message."""
+    capacity_changed: Callable[[], None] = lambda: None
+    """Called when a job frees its resources without a job event."""
     has_webhook: bool = False
     """Whether this node can send the notice of a job's end."""
     power_shortfall: Callable[[], PowerShortfall | None] = lambda: None

@@ -395,7 +395,7 @@ class WorkloadManager:
 
     def live_jobs(self) -> tuple[Job, ...]:
         """Return the jobs that may have processes, with their own ports in their URLs."""
-        return tuple(map(self._with_port, self.job_table.held(Phase.RUNNING, Phase.STOPPING)))
+        return tuple(map(self._with_port, self.job_table.occupying()))
 
     def _with_port(self, job: Job) -> Job:
         runner = self.runners.get(job.id)
@@ -824,6 +824,7 @@ class WorkloadManager:
                 why_left_on_gpus=deps.why_left_on_gpus,
                 other_work_on_gpus=deps.other_work_on_gpus,
                 sharer_pids=self._sharer_pids,
+                release=self._release,
             ),
             job.id,
         )
@@ -834,14 +835,27 @@ class WorkloadManager:
         deps.meter.begin(job, stored_usage)
         self._nursery.start_soon(self._run_attempt, runner, allocation)
 
+    def _release(self, job: Job) -> None:
+        """Let the next job start while this one's result is settled."""
+        self.job_table.settling.add(job.id)
+        self._mark_free(job.gpus)
+        self.deps.capacity_changed()
+        self.wake()
+
+    def _mark_free(self, gpus: tuple[str, ...]) -> None:
+        self.deps.scheduler.freed(gpus, self.deps.unix_clock())
+        self.others.left(gpus)
+
     async def _run_attempt(self, runner: "JobRunner", allocation: JobAllocation | None) -> None:
         await runner.run(allocation)
         job = runner.job
         if self.runners.get(job.id) is runner:
             del self.runners[job.id]
         self.deps.meter.end(job)
-        self.deps.scheduler.freed(runner.gpus, self.deps.unix_clock())
-        self.others.left(runner.gpus)
+        if job.id in self.job_table.settling:
+            self.job_table.settling.remove(job.id)
+        else:
+            self._mark_free(runner.gpus)
         if job.phase is not Phase.GONE:  # otherwise the reclaim already emitted an event
             kind = "ended" if job.phase is Phase.ENDED else "queued again"
             self._notify(kind, job, job.public_reason)

@@ -159,6 +159,7 @@ class Components:
             self._emit_migration_event,
             self.condition_monitor,
         )
+        self.work.deps.capacity_changed = partial(self.migration.handle_job_event, "released")
 
     def _build_insights_and_policies(self, config: Config) -> None:
         self.insights = Insights(

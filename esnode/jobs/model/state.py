@@ -60,6 +60,8 @@ class JobTable:
     """All jobs of one node."""
 
     def __init__(self, records: Iterable[AnyRecord] = ()) -> None:
+        self.settling: set[JobId] = set()
+        """The live jobs without a process, whose result is due within seconds. Not persisted."""
         self._jobs: dict[JobId, Job] = {}
         self._by_phases: dict[tuple[Phase, ...], tuple[Job, ...]] = {}
         self.revision = 0
@@ -89,6 +91,10 @@ class JobTable:
             jobs = self._jobs.values()
             self._by_phases[phases] = tuple(job for job in jobs if job.phase in phases)
         return self._by_phases[phases]
+
+    def occupying(self) -> tuple[Job, ...]:
+        """Return the live jobs that still hold their GPUs, CPUs and memory."""
+        return tuple(job for job in self.held(*LIVE_PHASES) if job.id not in self.settling)
 
     def check(self, record: AnyRecord, *later: AnyRecord) -> None:
         """Validate records in order without applying them. Raises `InvalidJobTransition`."""

@@ -54,7 +54,7 @@ from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.shared_order import SharedOrder, plan_sharing
 from esnode.jobs.placement.rules.start_forecast import ExpectedStart, forecast_starts
 from esnode.jobs.process.hung_folders import waiting_for_folders
-from esnode.model.job_states import LIVE_PHASES, Phase
+from esnode.model.job_states import Phase
 
 TURN_SECONDS = 12.0
 """How long free GPUs wait for a job of this node. A peer's job gets twice as long, because the
@@ -195,7 +195,7 @@ class ClusterQueue:
         )
         self._regroup(job_table, left_out.union(self.at_most.reasons), now)
         self._pass_over_stalled(now)
-        staying = (job for job in job_table.held(*LIVE_PHASES) if job.id not in self.leaving)
+        staying = (job for job in job_table.occupying() if job.id not in self.leaving)
         placed = {job.id: job for job in (*reserved, *staying)}
         report = msgspec.structs.replace(
             describe_capacity(machine, placed.values(), now, is_open=self.is_open()),

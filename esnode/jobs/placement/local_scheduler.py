@@ -71,7 +71,7 @@ from esnode.jobs.placement.rules.queueing import RESERVATIONS_MAX
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.process.adapters import JobAllocation
 from esnode.model.documents.jobs import GpuModelSpeed, JobExplanation
-from esnode.model.job_states import LIVE_PHASES, Phase
+from esnode.model.job_states import Phase
 from esnode.model.readings.snapshot import Snapshot
 
 _PREEMPTION_OFF = "control_preemption is off"
@@ -401,7 +401,7 @@ class LocalScheduler:
 
     def machine(self, job_table: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
         """Build the node's capacity from telemetry and job allocations."""
-        jobs = (*job_table.held(*LIVE_PHASES), *self.kept.values())
+        jobs = (*job_table.occupying(), *self.kept.values())
         workloads = self.workloads(snapshot)
         machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node(), workloads)
         # Ignore future timestamps, which predate a backward clock step.

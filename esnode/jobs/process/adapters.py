@@ -56,6 +56,8 @@ class AttemptStatus:
     """The job's processes are running; False during restart backoff."""
     is_ended: bool
     """The exit is recorded and no process remains."""
+    is_settling: bool = False
+    """No process remains and none will start, but the result is not decided yet."""
     may_have_run: bool = True
     """False only if the attempt certainly never started."""
     supervisor_pid: int | None = None

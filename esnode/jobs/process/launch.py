@@ -121,6 +121,8 @@ class SupervisorState:
     written_unix_seconds: float | None = None
     has_oom_kill: bool | None = None
     """Whether the command's last start lost a process to the OOM killer; None before 0.12.0."""
+    is_settling: bool = False
+    """No process remains and no restart is due, but a shutdown may yet change the result."""
     abandoned: str = ""
     """Describes the processes that were stopped because the command had exited."""
 
@@ -400,6 +402,7 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         written_monotonic_seconds=_seconds(document.get("written_monotonic_seconds")),
         written_unix_seconds=_seconds(document.get("written_at")),
         has_oom_kill=document.get("has_oom_kill"),
+        is_settling=document.get("is_settling") is True,
         abandoned=str(document.get("abandoned", "")),
     )
 

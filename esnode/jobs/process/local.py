@@ -237,9 +237,10 @@ class LocalProcesses:
     def look(self, job: Job) -> AttemptStatus:
         """Return the job's current status. A container that outlives its client is killed."""
         status = self._look_at_processes(job)
-        if status.is_ended:
-            reason = self._why_container_remains(job.id)
-            return replace(status, is_ended=False, error=reason) if reason else status
+        if status.is_ended or status.is_settling:
+            if reason := self._why_container_remains(job.id):
+                return replace(status, is_ended=False, is_settling=False, error=reason)
+            return status
         if status.is_running and (container := self._container(job.id)):
             pids = (*status.pids, *(process.pid for process in flatten(container.tree())))
             return replace(status, pids=tuple(dict.fromkeys(pids)))
@@ -317,6 +318,7 @@ class LocalProcesses:
             is_supervised=is_supervised,
             is_running=is_supervised and state.phase in ("running", "stopping"),
             is_ended=state.phase == "ended" and state.is_proved_empty,
+            is_settling=state.is_settling and state.phase != "ended",
             supervisor_pid=state.supervisor.pid if is_supervised else None,
             main_pid=None if main is None else main.pid,
             pids=pids,

@@ -14,6 +14,7 @@ elsewhere. Failed writes of the exit are retried indefinitely.
 import os
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
+from functools import partial
 from math import inf
 from typing import TypeVar
 
@@ -53,6 +54,8 @@ log = structlog.get_logger("esnode.jobs")
 
 POLL_SECONDS = 2.0
 FAST_POLL_SECONDS = 0.2
+_EXIT_POLL_SECONDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.4)
+"""The pauses between polls after the command's exit, until the supervisor has recorded that."""
 POLL_AGE_RATIO = 0.25
 """Poll interval as a fraction of the time the attempt has been monitored."""
 RETRY_SECONDS = 1.0
@@ -98,6 +101,8 @@ class RunnerDependencies:
     """Names a process that still works on these GPUs; empty if none does."""
     sharer_pids: Callable[[Job], Collection[int]] = lambda job: ()
     """Returns the processes of the other jobs on a job's shared GPU."""
+    release: Callable[[Job], None] = lambda job: None
+    """Gives a job's resources to the queue before the job's result is known."""
 
 
 class JobRunner:
@@ -136,6 +141,8 @@ class JobRunner:
         """The last observed pids, to check for leftover GPU contexts."""
         self.error = ""
         """Why the job cannot be stopped or its exit cannot be persisted."""
+        self._has_released = False
+        """The GPUs may belong to another job already."""
         self._has_saved = True
         self._saved_at_seconds = -SAVED_JUST_NOW_SECONDS
         """Time of the last requested checkpoint, on the event loop's clock."""
@@ -293,6 +300,7 @@ class JobRunner:
     async def _watch(self, nursery: trio.Nursery) -> AttemptEnd:
         started_at = trio.current_time()
         supervisor_pid = None
+        main_pid = None
         while True:
             self._woken = trio.Event()
             end = await self._poll()
@@ -301,6 +309,9 @@ class JobRunner:
             if supervisor_pid is None and self.seen and self.seen.supervisor_pid is not None:
                 supervisor_pid = self.seen.supervisor_pid
                 nursery.start_soon(self._wake_at_exit, supervisor_pid)
+            if self.seen and self.seen.main_pid not in (None, main_pid):
+                main_pid = self.seen.main_pid
+                nursery.start_soon(self._poll_after_exit, main_pid)
             if not self.job.is_live:  # another node owns the job; keep killing it
                 await self._in_thread(lambda: self._deps.adapter.kill(self.job))
             stop = self._stop
@@ -325,19 +336,34 @@ class JobRunner:
 
     async def _wake_at_exit(self, supervisor_pid: int) -> None:
         """Spare the next job the wait for the next poll, once this one has exited by itself."""
-        try:
-            descriptor = pidfd_open(supervisor_pid)
-        except OSError:  # the supervisor is gone already, or the kernel is older than 5.3
+        if not await _wait_for_exit(supervisor_pid):
             return
-        try:
-            await trio.lowlevel.wait_readable(descriptor)
-        finally:
-            os.close(descriptor)
         job = self.job
         status = await self._in_thread(lambda: self._deps.adapter.look(job))
         # A stop from outside may be the start of a shutdown, which should reach the agent first.
         if status.end == "exited":
             self.wake()
+
+    async def _poll_after_exit(self, main_pid: int) -> None:
+        """Notice at once when the command's own exit leaves no process."""
+        await _wait_for_exit(main_pid)
+        for seconds in _EXIT_POLL_SECONDS:
+            await trio.sleep(seconds)
+            status = await self._in_thread(partial(self._deps.adapter.look, self.job))
+            if self._has_released or status.end:
+                return
+            if status.is_settling:
+                self.wake()
+
+    async def _release_early(self) -> None:
+        """Free the GPUs of a settling attempt, unless anything still works on them."""
+        job = self.job
+        if await self._deps.why_left_on_gpus(job.gpus, self._pids):
+            return
+        if await self._deps.other_work_on_gpus(job.gpus, self._deps.sharer_pids(job)):
+            return
+        self._has_released = True
+        self._deps.release(job)
 
     async def _poll(self) -> AttemptEnd | None:
         """Return the attempt's end; None while it runs or its exit is unconfirmed."""
@@ -350,6 +376,8 @@ class JobRunner:
         if status.is_ended:
             return await self._confirm_gpus_released(end_of(status, job, is_new_boot=is_new_boot))
         if status.is_supervised:
+            if status.is_settling and not self._has_released:
+                await self._release_early()
             unsaved = "" if self._has_saved else self.save_failure or _NO_SAVE_IN_TIME
             self.error = status.error or self._unpersisted_error or unsaved
             return None
@@ -375,8 +403,8 @@ class JobRunner:
         Any other process on the job's GPUs appeared during the attempt, and may be work that has
         escaped from the job. It is never killed, but the job does not run again beside it.
         """
-        if self.is_of_earlier_boot:
-            return end  # no process survives a reboot
+        if self.is_of_earlier_boot or self._has_released:
+            return end  # no process survives a reboot, and a release has confirmed the same
         left = await self._deps.why_left_on_gpus(self.job.gpus, self._pids)
         self.error = f"the job has not released its GPUs: {left}" if left else ""
         if left:
@@ -521,6 +549,19 @@ class JobRunner:
     async def _in_thread(self, call: Callable[[], T]) -> T:
         """Call the adapter in a thread, so that a hang blocks only this job."""
         return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._limiter)
+
+
+async def _wait_for_exit(pid: int) -> bool:
+    """Wait until a process exits. Returns False at once if it is gone, or the kernel is too old."""
+    try:
+        descriptor = pidfd_open(pid)
+    except OSError:  # pidfd_open needs Linux 5.3
+        return False
+    try:
+        await trio.lowlevel.wait_readable(descriptor)
+    finally:
+        os.close(descriptor)
+    return True
 
 
 def end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> AttemptEnd:

@@ -36,6 +36,8 @@ class OnSimulatedGpus:
         self._hardware = target
         self._load_owners: dict[str, int | None] = {}
         """The pid whose load is on each GPU."""
+        self._load_jobs: dict[str, JobId] = {}
+        """The job that last loaded each GPU. A settling job must not clear its successor's load."""
         self._sharers: dict[str, dict[JobId, tuple[int, int]]] = {}
         """By GPU and shared job: the job's pid and memory."""
         self._sharing = threading.Lock()
@@ -123,6 +125,7 @@ class OnSimulatedGpus:
                 continue
             if self._set(uuid, 1.0, job.spec.load, owner_pid=status.main_pid, memory_bytes=memory):
                 self._load_owners[uuid] = status.main_pid
+                self._load_jobs[uuid] = job.id
 
     def _set_share(self, job: Job, process: tuple[int, int] | None) -> None:
         """Add or remove a shared job's process, and keep those of its neighbours."""
@@ -130,6 +133,8 @@ class OnSimulatedGpus:
         with self._sharing:
             for uuid in job.gpus:
                 known = self._sharers.get(uuid)
+                if process is None and job.id not in (known or ()) and uuid in self._load_jobs:
+                    continue
                 if known is not None and known.get(job.id) == process:
                     continue
                 sharers = {
@@ -149,12 +154,15 @@ class OnSimulatedGpus:
                 except (DriverUnavailable, ValueError):
                     continue  # retried on the next poll
                 self._sharers[uuid] = sharers
+                self._load_jobs[uuid] = job.id
 
     def _clear_load(self, job: Job) -> None:
         if job.shares_gpu:
             self._set_share(job, None)
             return
         for uuid in job.gpus:
+            if self._load_jobs.get(uuid, job.id) != job.id:
+                continue
             is_clear = uuid in self._load_owners and self._load_owners[uuid] is None
             if not is_clear and self._set(uuid, 0.0, "compute"):
                 self._load_owners[uuid] = None

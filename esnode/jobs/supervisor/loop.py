@@ -560,6 +560,7 @@ class JobSupervisor:
         now = monotonic_seconds()
         if self.stop_reason == "exited" and self._settled_at is None:
             self._settled_at = now + self._settle_seconds(code)
+            self._release_resources(code)
         if self.stop_reason == "exited" and now < (self._settled_at or 0.0):
             return True
         self._settled_at = None
@@ -567,6 +568,13 @@ class JobSupervisor:
             self.stop_reason = "stopped"
         self._handle_signals()
         return False
+
+    def _release_resources(self, code: int) -> None:
+        """Let the next job start during the wait, unless a restart or a shutdown is likely."""
+        if self.wants_restart(code) or code in _SHUTDOWN_CODES or is_system_stopping():
+            return
+        self.state.update(main=None, is_settling=True)
+        self.persist()
 
     def _settle_seconds(self, code: int) -> float:
         if self.wants_restart(code):
