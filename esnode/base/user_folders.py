@@ -7,23 +7,16 @@ thread, has a name, and delays no check of another folder.
 
 import os
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import PurePath
-from typing import NamedTuple, TypeVar
-
-import trio
+from typing import NamedTuple
 
 from cluster.base import system
 from esnode.base.clock import monotonic_seconds
-from esnode.base.thread_pools import thread_pool
-
-_Result = TypeVar("_Result")
 
 SLOW_SECONDS = 3.0
 """Once a component has taken this long, other checks of it fail at once."""
-_THREADS_MAX = 256
-"""With an automounter, each user's home is a mount of its own."""
 
 
 class FolderHung(Exception):
@@ -37,19 +30,6 @@ class _Visit(NamedTuple):
 
 _visits: dict[str, _Visit] = {}
 """The components that a thread waits for. Like the threads, they belong to the process."""
-
-
-async def check_user_files(check: Callable[..., _Result], *arguments: object) -> _Result:
-    """Run a check in a thread. It must `reach` its paths, and its caller use `files_deadline`."""
-    pool = thread_pool(__name__, _THREADS_MAX)
-    return await trio.to_thread.run_sync(check, *arguments, abandon_on_cancel=True, limiter=pool)
-
-
-@contextmanager
-def files_deadline(seconds: float) -> Iterator[None]:
-    """Leave the block after this time, or as soon as it needs a hung folder."""
-    with trio.move_on_after(seconds), suppress(FolderHung):
-        yield
 
 
 def reach(path: str) -> str:

@@ -20,8 +20,8 @@ import trio
 from cluster.base.durable import StorageError
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
+from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.base.user_directory import UserLookupTimeout, UserNames, run_user_lookup
-from esnode.base.user_folders import check_user_files, files_deadline
 from esnode.jobs.dependencies import JobRefused, WorkloadDependencies
 from esnode.jobs.document import JobView, stop_loss
 from esnode.jobs.inventory.current import Inventory
@@ -331,9 +331,14 @@ class WorkloadManager:
         """Return a job with its runtime status. Raises `JobRefused` if it is unknown."""
         return self._view(self.find(job_id))
 
-    def views(self) -> tuple[JobView, ...]:
-        """Return all jobs with their runtime status, oldest first."""
-        return tuple(map(self._view, self.job_table))
+    def views(self, text: str = "") -> tuple[JobView, ...]:
+        """Return the jobs with their runtime status, oldest first.
+
+        `text` selects the jobs that have it as their name, or as a part of their ID. It matches no
+        part of a name, because that would let a caller spell out a hidden one.
+        """
+        jobs = (job for job in self.job_table if text in job.id or job.name == text)
+        return tuple(map(self._view, jobs))
 
     def _view(self, job: Job) -> JobView:
         runner = self.runners.get(job.id)

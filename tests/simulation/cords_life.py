@@ -14,7 +14,7 @@ from pathlib import Path
 
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
 from esnode.drivers.simulated.physics import chassis_power_watts
-from esnode.sdk.base import plan
+from esnode.sdk.base import log as sdk_log
 from esnode.sdk.base.errors import Unreachable
 from simulations.life import operations
 from simulations.life.cluster import Cluster
@@ -209,7 +209,7 @@ def interrupted(folder):
     """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r02"})
     Path("site.toml").write_text(BUSWAY_FILE.format(amps=8, lines='lines = "L2, L3, L1"'))
-    post_records = plan.post_records
+    post_records = sdk_log.post_records
     allowed = [0]
 
     def post_until_disconnected(endpoint, records):
@@ -218,7 +218,7 @@ def interrupted(folder):
         allowed[0] -= 1
         return post_records(endpoint, records)
 
-    plan.post_records = post_until_disconnected
+    sdk_log.post_records = post_until_disconnected
     for attempt in count(1):
         # The first record registers the key, and a creation begins again with its portions.
         allowed[0] = 1 + attempt % 2

@@ -25,8 +25,8 @@ from esnode.agent.api.request_body import BadRequest, json_body, required_string
 from esnode.agent.api.responses import error_response, json_response
 from esnode.agent.api.web import App, Request, Response
 from esnode.base.service_script import allow_jobs_command
+from esnode.base.user_checks import check_user_files
 from esnode.base.user_directory import UserLookupTimeout, name_of, run_user_lookup
-from esnode.base.user_folders import check_user_files
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.document import describe_job, describe_jobs
 from esnode.jobs.manager import WorkloadManager
@@ -54,8 +54,9 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
 
     @app.get("/v1/jobs")
     async def jobs(request: Request) -> Response:
+        views = workloads.views(request.query_params.get("job", "").lower())
         return json_response(
-            describe_jobs(workloads.views(), others=workloads.others.now, error=workloads.error)
+            describe_jobs(views, others=workloads.others.now, error=workloads.error)
         )
 
     @app.get("/v1/jobs/{job}/ready")
@@ -67,7 +68,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
         job: str = request.path_params["job"]
         views = [
             job_view
-            for job_view in workloads.views()
+            for job_view in workloads.views(job)
             if job_view.job.is_held and job_view.job.name == job
         ]
         if not views and not is_job_id(job.lower()):  # load balancers probe every node

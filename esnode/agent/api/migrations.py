@@ -37,6 +37,7 @@ from esnode.jobs.cluster.queue.folder_check import why_tied_to_node
 from esnode.jobs.cluster.service import MigrationRefused, MigrationService
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.outbound import OutboundMigration
+from esnode.jobs.model.ids import is_job_id
 from esnode.jobs.model.program import NO_PROGRAM
 from esnode.jobs.model.spec_parser import submitted_spec
 from esnode.model.documents.migrations import (
@@ -92,11 +93,15 @@ def add_migration_views(
     async def cluster_jobs(request: Request) -> Response:
         """Public, because peers return no more than their `/v1/jobs` shows."""
         is_all = request.query_params.get("all") == "1"
+        job_id = request.query_params.get("job", "")
+        job_id = job_id if is_job_id(job_id) else ""
         if request.query_params.get("standalone") == "1" and migration_service.peers.own() is None:
-            return json_response(describe_standalone_jobs(migration_service.listing, is_all=is_all))
+            return json_response(
+                describe_standalone_jobs(migration_service.listing, is_all=is_all, job_id=job_id)
+            )
         try:
             listing = await migration_service.listing.list_jobs(
-                is_all=is_all, rack=_rack_of(request)
+                is_all=is_all, rack=_rack_of(request), job_id=job_id
             )
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, refusal_code(str(failed)))

@@ -65,7 +65,7 @@ def wait(
     if not selection.jobs:
         note("you have no queued or running job")
     documents = ended_jobs(
-        [JobWatch.of(session, job) for job in selection.jobs],
+        [JobWatch.of(session, job, needs_spec=as_json) for job in selection.jobs],
         math.inf,
         lambda watch: note(one_line(f"{watch.document['name']}: {watch.status_text} ...")),
         elsewhere_seconds=WATCH_ELSEWHERE_SECONDS,

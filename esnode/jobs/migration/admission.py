@@ -16,7 +16,7 @@ from cluster.base.structs import dataclass, replace
 from cluster.migration.messages import printable
 from cluster.migration.ownership import digest_of
 from esnode.base.thread_pools import thread_pool
-from esnode.base.user_folders import check_user_files, files_deadline
+from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused
 from esnode.jobs.migration.job_wire import decode_job

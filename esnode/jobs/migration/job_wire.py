@@ -22,7 +22,7 @@ from cluster.migration.messages import (
     printable,
 )
 from esnode.base.decoding import convert
-from esnode.base.user_folders import check_user_files
+from esnode.base.user_checks import check_user_files
 from esnode.jobs.model.caller import FILES_MAX, caller_process
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.ids import JobId

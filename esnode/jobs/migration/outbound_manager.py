@@ -18,7 +18,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.migration.causes import Cause
 from cluster.migration.effects import MigrationPlan, MigrationStep
-from esnode.base.user_folders import check_user_files, files_deadline
+from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.federation.peers import MigrationPeers
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager

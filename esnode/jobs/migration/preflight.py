@@ -16,7 +16,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
 from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
-from esnode.base.user_folders import files_deadline
+from esnode.base.user_checks import files_deadline
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.migration.admission import FILES_SECONDS, JobAdmission
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, escape_name

@@ -7,7 +7,8 @@ from pathlib import PurePath
 from cluster.migration.messages import printable
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.beat import next_snapshot
-from esnode.base.user_folders import check_user_files, files_deadline, hung_folders, reach
+from esnode.base.user_checks import check_user_files, files_deadline
+from esnode.base.user_folders import hung_folders, reach
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.journal import JobJournal

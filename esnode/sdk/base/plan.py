@@ -11,16 +11,16 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from cluster.identity.operator_records import OpaqueCommand, OperatorStatement, SignedRecord
-from cluster.power.ledger.commands import PowerCommand, encode_power_command
 from esnode.sdk.base.errors import EsnodeError, TimedOut, translated
-from esnode.sdk.base.log import VerifiedLog, post_records
 from esnode.sdk.base.outcome import Outcome
 from esnode.sdk.base.progress import POLL_SECONDS, Check, OnProgress, check_seconds, poll
 from esnode.sdk.base.session import Session
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # most plans concern jobs, and their commands should not load the signing code
+    from cluster.identity.operator_records import OperatorStatement, SignedRecord
+    from cluster.power.ledger.commands import PowerCommand
     from esnode.sdk.base.context import PowerContext
+    from esnode.sdk.base.log import VerifiedLog
     from esnode.sdk.base.rollout import Goal, Rollout
 
 _T = TypeVar("_T")
@@ -140,7 +140,7 @@ class Run:
             self._journal[step] = action()
         return cast("_T", self._journal[step])
 
-    def accepted_record(self, step: str, log: VerifiedLog) -> SignedRecord | None:
+    def accepted_record(self, step: str, log: "VerifiedLog") -> "SignedRecord | None":
         """Return the record of a step if an earlier attempt got it into the log."""
         signed: Sequence[SignedRecord] = self._journal.get(step, ())
         present = {record.hash for record in (*log.signed, *log.limit_log.records)}
@@ -149,7 +149,7 @@ class Run:
     def append(
         self,
         step: str,
-        statement: OperatorStatement,
+        statement: "OperatorStatement",
         *,
         by_authority: bool = False,
         is_last: bool = True,
@@ -164,9 +164,11 @@ class Run:
         )
 
     def append_power(
-        self, step: str, command: PowerCommand, context: "PowerContext", *, is_last: bool = True
+        self, step: str, command: "PowerCommand", context: "PowerContext", *, is_last: bool = True
     ) -> None:
         """Append a power command that was validated against a snapshot."""
+        from cluster.identity.operator_records import OpaqueCommand
+        from cluster.power.ledger.commands import encode_power_command
         from esnode.sdk.base.conflicts import rebase
 
         log = self.session.read_log()
@@ -184,12 +186,14 @@ class Run:
     def post(
         self,
         step: str,
-        records: Sequence[SignedRecord],
+        records: "Sequence[SignedRecord]",
         *,
         is_last: bool = True,
         limit_id: str | None = None,
     ) -> None:
         """Post the records of a step, whose own record is the last, and report each."""
+        from esnode.sdk.base.log import post_records
+
         self._journal.setdefault(step, []).append(records[-1])
         for record in records:
             (line,) = post_records(self.session.endpoint, [record])
@@ -244,7 +248,7 @@ class Run:
 class RecordPlan(Plan):
     """One record that is valid whatever else is signed, and whose effect is not awaited."""
 
-    statement: OperatorStatement
+    statement: "OperatorStatement"
     by_authority: bool = False
 
     def _execute(self, run: Run) -> bool:

@@ -201,7 +201,7 @@ def search_jobs(
     from esnode.client.routes import fetch
 
     endpoint = session.endpoint
-    records = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
+    records = matching_jobs(fetch_jobs(endpoint, text)["jobs"], text)
     caller = system.user_name()
     local = [
         LocatedJob(

@@ -58,11 +58,11 @@ _MATCHERS: tuple[Callable[[JobIdentity, str], bool], ...] = (
 """Matchers in order of precedence."""
 
 
-def fetch_jobs(endpoint: "AgentEndpoint") -> NodeJobList:
-    """Fetch all jobs of the agent's node."""
+def fetch_jobs(endpoint: "AgentEndpoint", text: str = "") -> NodeJobList:
+    """Fetch the jobs of the agent's node, or at least those to which a name or an ID may refer."""
     from esnode.client.routes import fetch
 
-    return fetch(endpoint, NODE_JOBS)
+    return fetch(endpoint, NODE_JOBS, query={"job": text} if text else None)
 
 
 def fetch_cluster_jobs(
@@ -71,16 +71,18 @@ def fetch_cluster_jobs(
     is_all: bool,
     timeout_seconds: float,
     may_be_standalone: bool = False,
+    job_id: str = "",
 ) -> ClusterJobList:
     """Return the jobs of all nodes.
 
     Args:
         is_all: include finished jobs.
         may_be_standalone: outside a cluster, list this node's jobs instead of failing.
+        job_id: the agent may leave out all other jobs.
     """
     from esnode.client.routes import fetch
 
-    query = {"standalone": may_be_standalone, "all": is_all}
+    query = {"standalone": may_be_standalone, "all": is_all, "job": job_id or None}
     return fetch(endpoint, CLUSTER_JOBS, query=query, timeout_seconds=timeout_seconds)
 
 
@@ -123,7 +125,7 @@ def find_job(endpoint: "AgentEndpoint", text: str) -> str:
 
 def find_record(endpoint: "AgentEndpoint", text: str) -> JobIdentity:
     """Return this node's record of a job; exactly one must match."""
-    matches = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
+    matches = matching_jobs(fetch_jobs(endpoint, text)["jobs"], text)
     if not matches:
         raise Rejected(f"no job {text!r} on this node; see `esnode jobs --all`")
     only_job(text, [job["id"] for job in matches])

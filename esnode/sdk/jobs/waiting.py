@@ -7,7 +7,7 @@ When the node is silent or the trace breaks, the job is searched for again in th
 import contextlib
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
 from esnode.base.clock import monotonic_seconds
@@ -61,8 +61,16 @@ class JobWatch:
         self.has_ended = False
 
     @classmethod
-    def of(cls, session: Session, job: LocatedJob) -> "JobWatch":
-        """Watch a job through the agent's own node if possible, which needs no forwarding."""
+    def of(cls, session: Session, job: LocatedJob, *, needs_spec: bool = True) -> "JobWatch":
+        """Watch a job through the agent's own node if possible, which needs no forwarding.
+
+        Without `needs_spec`, a job whose record has its final result is not read again.
+        """
+        record = job.owner.record
+        if not needs_spec and record["phase"] == Phase.ENDED and _has_final_result(record):
+            watch = cls(session, job.owner.endpoint, record)
+            watch.has_ended = True
+            return watch
         node = next((node for node in job.nodes if not node.is_remote), job.owner)
         watch = cls(session, node.endpoint, node.record)
         watch._node_name = job.owner.name
@@ -196,6 +204,11 @@ class JobWatch:
             "ended_at": None,
         }
         self.has_ended = True
+
+
+def _has_final_result(record: Mapping[str, object]) -> bool:
+    """A stopped copy may have been superseded, and a search's record has no state."""
+    return record.get("state") in (JobState.SUCCEEDED, JobState.FAILED) and "result" in record
 
 
 def _known_result(row: ClusterJob) -> str | None:

@@ -70,6 +70,7 @@ def read_job_rows(endpoint: AgentEndpoint, subject: Subject) -> JobRows:
             is_all=subject.has_ended,
             timeout_seconds=LISTING_SECONDS,
             may_be_standalone=True,
+            job_id=subject.job_ids[0] if len(subject.job_ids) == 1 else "",
         )
     except (AgentRefused, AgentUnreachable):  # an agent that runs no jobs
         return JobRows()

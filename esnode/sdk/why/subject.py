@@ -65,7 +65,7 @@ def resolve_on_node(endpoint: AgentEndpoint, term: str) -> tuple[Subject, Contro
     Also return that node's control status, which lists its GPUs.
     """
     control = fetch(endpoint, CONTROL_STATUS)
-    jobs = fetch_jobs(endpoint)["jobs"]
+    jobs = fetch_jobs(endpoint, term)["jobs"]
     runs = find_runs(endpoint, term)
 
     users_by_job = {job["id"]: user_of(job) for job in jobs if job["name"] == term}

@@ -51,7 +51,7 @@ class Members:
 
 def listing(job: Any, peers: Any) -> JobLister:
     views = tuple(JobView(job=one) for one in JobTable([submitted(job)]))
-    work: Any = SimpleNamespace(views=lambda: views, snapshot=None)
+    work: Any = SimpleNamespace(views=lambda text="": views, snapshot=None)
     return JobLister(work=work, peers=peers, clock=trio.current_time)
 
 

@@ -6,6 +6,7 @@ It verifies and stores posted operator records as a real agent does.
 import base64
 import json
 import os
+import re
 import socketserver
 import tempfile
 import threading
@@ -64,6 +65,9 @@ class FakeAgent:
         # Agents before 0.5.0 ignore these queries.
         if path.startswith(("/v1/cluster/operator-log?", "/v1/cluster?nodes=")):
             path = path.partition("?")[0]
+        # An agent may ignore the selection of one job, as 0.11.0 does.
+        if path.startswith(("/v1/jobs?", "/v1/cluster/jobs?")):
+            path = re.sub(r"[?&]job=[^&]*$", "", path)
         if path == "/v1/cluster/operator-log" and self.authority is not None:
             return 200, self._log_document()
         if path.startswith("/v1/control/jobs/locate?") and path not in self.answers:

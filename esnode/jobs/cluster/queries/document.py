@@ -219,9 +219,11 @@ def describe_cluster_jobs(found: ClusterJobs) -> ClusterJobList:
     }
 
 
-def describe_standalone_jobs(lister: JobLister, *, is_all: bool) -> ClusterJobList:
+def describe_standalone_jobs(
+    lister: JobLister, *, is_all: bool, job_id: str = ""
+) -> ClusterJobList:
     """Describe the jobs of a node outside a cluster, in the form of `describe_cluster_jobs`."""
-    jobs, more_count = lister.own_jobs(is_all=is_all)
+    jobs, more_count = lister.own_jobs(is_all=is_all, job_id=job_id)
     name = socket.gethostname().lower()
     return {
         "schema": CLUSTER_JOBS_SCHEMA,

@@ -105,8 +105,8 @@ class JobLister:
     gpu_counts: Callable[[], GpuCounts | None] = lambda: None
     is_discovering: Callable[[], bool] = lambda: False
     _querying: trio.Lock = field(default_factory=trio.Lock)
-    _cache: dict[tuple[bool, str], tuple[float, ClusterJobs]] = field(default_factory=dict)
-    """Expiry time and cached result, by `is_all` and rack."""
+    _cache: dict[tuple[bool, str, str], tuple[float, ClusterJobs]] = field(default_factory=dict)
+    """Expiry time and cached result, by `is_all`, rack and job ID."""
 
     def attach_scheduler(
         self, jobs: Callable[[bool], list[ListedJob]], answering: Callable[[], str] = lambda: ""
@@ -117,16 +117,18 @@ class JobLister:
 
     def answer(self, body: bytes) -> bytes:
         """Serve this node's job list to a peer. Raises `Malformed`."""
-        # A request is (format version, whether to include ended jobs).
+        # A request is (format version, whether to include ended jobs, perhaps one job's ID).
         match decode_document(body):
+            case (1, bool() as is_all, str() as job_id, *_):
+                return encode_job_list(*self.own_jobs(is_all=is_all, job_id=job_id))
             case (1, bool() as is_all, *_):
                 return encode_job_list(*self.own_jobs(is_all=is_all))
             case _:
                 raise Malformed("malformed job list request")
 
-    def own_jobs(self, *, is_all: bool) -> tuple[list[ListedJob], int]:
+    def own_jobs(self, *, is_all: bool, job_id: str = "") -> tuple[list[ListedJob], int]:
         """Return this node's jobs, and the number omitted because of the size limit."""
-        views = self.work.views()
+        views = self.work.views(job_id)
         scheduled = [*self.scheduler_jobs(is_all), *self._observed_jobs()]
         return select(views, is_all=is_all, scheduled=scheduled, with_usage=self._with_usage)
 
@@ -219,8 +221,10 @@ class JobLister:
             slowest_gpu=slowest_gpu(readings),
         )
 
-    async def list_jobs(self, *, is_all: bool, rack: str = "") -> ClusterJobs:
+    async def list_jobs(self, *, is_all: bool, rack: str = "", job_id: str = "") -> ClusterJobs:
         """List the jobs of all nodes, or of one rack's; `is_all` includes ended jobs.
+
+        With `job_id`, the nodes leave out their other jobs, whatever the length of their history.
 
         Raises:
             PeerRequestFailed: this node is not in a cluster.
@@ -230,22 +234,25 @@ class JobLister:
             if local_node is None:
                 raise PeerRequestFailed(self.peers.why_not_now())
             started_at = self.clock()
-            until, listing = self._cache.get((is_all, rack), (0.0, None))
+            until, listing = self._cache.get((is_all, rack, job_id), (0.0, None))
             if listing is None or started_at >= until:
-                listing = await self._query_nodes(local_node, rack, is_all=is_all)
+                listing = await self._query_nodes(local_node, rack, job_id, is_all=is_all)
                 now = self.clock()
                 self._cache = {key: entry for key, entry in self._cache.items() if entry[0] > now}
                 # Cache slow listings longer, so that querying takes at most half the time.
-                self._cache[is_all, rack] = now + max(CACHE_SECONDS, now - started_at), listing
+                until = now + max(CACHE_SECONDS, now - started_at)
+                self._cache[is_all, rack, job_id] = until, listing
             return listing
 
-    async def _query_nodes(self, local_node: PeerNode, rack: str, *, is_all: bool) -> ClusterJobs:
+    async def _query_nodes(
+        self, local_node: PeerNode, rack: str, job_id: str, *, is_all: bool
+    ) -> ClusterJobs:
         """List the jobs of all nodes, or of one rack. Backups stand in for nodes that do not
         answer.
         """
         jobs_by_node = {}
         if rack in ("", local_node.rack):
-            jobs, more_count = self.own_jobs(is_all=is_all)
+            jobs, more_count = self.own_jobs(is_all=is_all, job_id=job_id)
             own = NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
             jobs_by_node[local_node.node_id] = own
         is_discovering = self.is_discovering()
@@ -255,7 +262,7 @@ class JobLister:
             self.peers,
             others,
             LISTING,
-            encode_document((_FORMAT, is_all)),
+            encode_document((_FORMAT, is_all, job_id) if job_id else (_FORMAT, is_all)),
             decode_job_list,
             node_seconds=NODE_SECONDS,
             all_seconds=ALL_SECONDS,

@@ -17,7 +17,7 @@ from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.host_names import host_name_hint
-from esnode.base.user_folders import check_user_files, files_deadline
+from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, UNSUPPORTED, ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed

@@ -27,7 +27,7 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.base.beat import until_snapshot
-from esnode.base.user_folders import check_user_files, files_deadline
+from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery import backup_store
 from esnode.jobs.cluster.recovery.backups import (

@@ -22,7 +22,8 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.migration.cancellation import is_cancellation
 from cluster.migration.commands import Reclaim
-from esnode.base.user_folders import check_user_files, files_deadline, reach
+from esnode.base.user_checks import check_user_files, files_deadline
+from esnode.base.user_folders import reach
 from esnode.federation.fanout import ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery.backup_store import BackupStore, sent_backup

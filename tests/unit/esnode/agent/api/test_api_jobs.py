@@ -15,7 +15,7 @@ def client_of(app: App) -> httpx.AsyncClient:
 
 
 async def test_readiness_check_for_a_job_on_another_node_reports_no_job() -> None:
-    app, workloads = App(), SimpleNamespace(views=lambda: ())
+    app, workloads = App(), SimpleNamespace(views=lambda text="": ())
     stands_in: Any = workloads
     add_job_views(app, stands_in)
 
