@@ -119,5 +119,8 @@ def with_preemptible_gpus(
             return None
         return max(priorities[job] for job in jobs)
 
-    gpus = (replace(gpu, yields_above=yields_above(gpu)) for gpu in machine.gpus)
-    return replace(machine, gpus=tuple(gpus))
+    def marked(gpu: GpuCapacity) -> GpuCapacity:
+        shares = (replace(share, yields_above=priorities.get(share.job)) for share in gpu.shares)
+        return replace(gpu, yields_above=yields_above(gpu), shares=tuple(shares))
+
+    return replace(machine, gpus=tuple(map(marked, machine.gpus)))

@@ -152,18 +152,34 @@ def can_preempt_on(need: ResourceRequest, machine: NodeCapacity) -> bool:
     # A job can preempt a GPU's current job if its priority is above the GPU's `yields_above`.
     capable = [
         gpu
-        for gpu in usable_gpus(need, machine)
+        for gpu in usable_gpus(need, _without_yielding_shares(need, machine))
         if not gpu_refusal(need, gpu)
         or (gpu.yields_above is not None and gpu.yields_above < need.priority)
     ]
     return bool(need.gpu_count) and not machine.gate_reason and len(capable) >= need.gpu_count
 
 
+def _without_yielding_shares(need: ResourceRequest, machine: NodeCapacity) -> NodeCapacity:
+    """A shared job needs only enough room on a GPU, so some of that GPU's jobs may stay."""
+    if not need.is_shared:
+        return machine
+    yielding = [
+        share.job
+        for gpu in machine.gpus
+        for share in gpu.shares
+        if share.yields_above is not None and share.yields_above < need.priority
+    ]
+    return release(machine, yielding)
+
+
 def preemption_nodes(need: ResourceRequest, machines: Sequence[NodeCapacity]) -> list[NodeCapacity]:
     """Return nodes where the job could preempt, lowest victim priority first."""
 
     def victim_priorities(machine: NodeCapacity) -> tuple[list[int], str]:
-        priorities = [gpu.yields_above for gpu in machine.gpus if gpu.yields_above is not None]
+        above = [gpu.yields_above for gpu in machine.gpus]
+        if need.is_shared:
+            above += (share.yields_above for gpu in machine.gpus for share in gpu.shares)
+        priorities = [priority for priority in above if priority is not None]
         return sorted(priorities)[: need.gpu_count], machine.node
 
     return sorted((node for node in machines if can_preempt_on(need, node)), key=victim_priorities)

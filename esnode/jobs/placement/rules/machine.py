@@ -25,6 +25,8 @@ class GpuShare:
     declared_bytes: int
     used_bytes: int = 0
     """The memory that the job's processes are known to use."""
+    yields_above: int | None = None
+    """Jobs above this priority can preempt this job; None if not preemptible or unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,13 +4,16 @@ import pytest
 
 from cluster.base.structs import replace
 from cluster.migration.queue_rules import QueueRules
+from esnode.jobs.cluster.queue.node_selection import can_preempt_on
+from esnode.jobs.migration.machine_wire import decode_machine, encode_machine
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.spec_parser import SpecRefused, spec_of
 from esnode.jobs.placement.own_report import describe_capacity
+from esnode.jobs.placement.preemption import with_preemptible_gpus
 from esnode.jobs.placement.rules.cluster_order import plan_queue
 from esnode.jobs.placement.rules.decide import Placed, Preempt, Waiting, decide
 from esnode.jobs.placement.rules.machine import GpuCapacity, GpuShare, NodeCapacity, RunningJob
-from esnode.jobs.placement.rules.preemption import PreemptionHistory
+from esnode.jobs.placement.rules.preemption import PreemptionHistory, PreemptionPolicy
 from esnode.jobs.placement.rules.queue_report import Group, QueueReport, SharedGpu, WaitingJob
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.shared_order import plan_sharing
@@ -141,3 +144,22 @@ def test_a_sweep_of_shared_jobs_claims_only_the_gpus_that_it_fills():
 def test_sharing_needs_one_gpu_and_its_memory(devices):
     with pytest.raises(SpecRefused, match=r"devices\.shared"):
         spec_of({"name": "a", "command": ["true"], "devices": devices | {"shared": True}})
+
+
+@pytest.mark.parametrize(
+    ("need", "is_possible"),
+    [
+        (shared("fits", 40, priority=8), True),
+        (shared("too-large", 60, priority=8), False),
+        (shared("same-priority", 40, priority=4), False),
+        (replace(shared("whole", 40, priority=8), is_shared=False), False),
+    ],
+)
+def test_a_peer_sees_that_preempting_some_jobs_of_a_shared_gpu_makes_room(need, is_possible):
+    fixed = RunningJob(job="0-0", gpus=("g0",), priority=4)
+    yielding = replace(fixed, job="0-1", is_preemptible=True, is_idempotent=True)
+    machine = NodeCapacity(node="n", gpus=(gpu(0, 30, 30),), running=(fixed, yielding))
+
+    report = with_preemptible_gpus(machine, PreemptionHistory(), PreemptionPolicy(), 0.0)
+
+    assert can_preempt_on(need, decode_machine(encode_machine(report))) is is_possible
