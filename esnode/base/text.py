@@ -35,6 +35,13 @@ def size(value: object) -> str:
     return f"{amount:.0f} {unit}" if unit == "B" or amount >= 100 else f"{amount:.1f} {unit}"
 
 
+def stated_size(size_bytes: int) -> str:
+    """Format a size that a user gave, in the unit that they probably used: "6 GB" or "6.0 GiB"."""
+    if size_bytes % 10**6 or size_bytes % 2**20 == 0:
+        return size(size_bytes)
+    return f"{size_bytes / 10**9:g} GB" if size_bytes >= 10**9 else f"{size_bytes // 10**6} MB"
+
+
 def watts_text(watts: float | None) -> str:
     """Format whole watts: "52,000 W"."""
     return number(watts, " W")

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from esnode.base.text import size
+from esnode.base.text import size, stated_size
 from esnode.jobs.inventory.gpu_memory import process_bytes
 from esnode.jobs.inventory.workloads import Workload
 from esnode.jobs.placement.rules.sharing import allowed_bytes
@@ -41,7 +41,7 @@ class SharedMemoryWatch:
             above_since[job.id] = self._above_since.get(job.id, read_at[gpu])
             if read_at[gpu] - above_since[job.id] >= EXCESS_SECONDS:
                 to_stop[job.id] = (
-                    f"used {size(used)} of a shared GPU, but declared {size(declared)}; "
+                    f"used {size(used)} of a shared GPU, but declared {stated_size(declared)}; "
                     "submit the job with a larger --gpu-memory"
                 )
         self._above_since = above_since

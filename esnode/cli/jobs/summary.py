@@ -3,7 +3,7 @@
 import os
 from collections.abc import Sequence
 
-from esnode.base.text import counted, exact_duration, size
+from esnode.base.text import counted, exact_duration, stated_size
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.references import expanded_path
 from esnode.jobs.model.spec import JobSpec
@@ -19,7 +19,7 @@ def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool)
     if not spec.gpu_count:
         gpus = "no GPU" if has_chosen_gpus else "no GPU (add --gpus 1)"
     if spec.is_gpu_shared:
-        gpus = f"{size(spec.gpu_memory_bytes)} of a shared GPU (other jobs can slow it)"
+        gpus = f"{stated_size(spec.gpu_memory_bytes)} of a shared GPU (other jobs can slow it)"
     # The agent gives a job without a limit the longest that its user may have.
     accepted = document.get("spec")
     seconds = (

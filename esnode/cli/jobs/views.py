@@ -376,8 +376,6 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("backup", f"unprotected: {job['unprotected_reason']}"))
     if address := job.get("address"):
         facts.append(("address", address))
-    if address := job.get("address"):
-        facts.append(("address", address))
     if models := job.get("models"):
         facts.append(("serves", f"{', '.join(models)} ({job['engine']})"))
     if job.get("replaces"):

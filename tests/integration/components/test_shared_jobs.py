@@ -64,7 +64,7 @@ async def test_only_the_job_above_its_memory_is_stopped(tmp_path: Path, mock_clo
         await bench.run_until(lambda: life.work.find(greedy).phase is Phase.ENDED, 60)
 
         ended = life.work.find(greedy)
-        assert "used 18.6 GiB of a shared GPU, but declared 5.6 GiB" in ended.reason
+        assert "used 18.6 GiB of a shared GPU, but declared 6 GB" in ended.reason
         assert "left running" not in ended.reason
         assert life.work.find(modest).phase is Phase.RUNNING
         assert job_of(state_of(ended)) == ended
