@@ -45,11 +45,12 @@ from esnode.jobs.cluster.recovery.backups import (
 )
 from esnode.jobs.cluster.recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.jobs.manager import LONG_QUEUE_COUNT, WorkloadManager
-from esnode.jobs.migration.job_wire import JobTooLarge, encode_job
+from esnode.jobs.migration.job_wire import JobTooLarge, encode_job, explain_refusal
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.predecessors import predecessors_of
 from esnode.jobs.model.records import TERMINAL_PURPOSES
+from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.process.runnable import named_paths
 from esnode.model.job_states import OWNED_PHASES, Phase
 from esnode.model.uncoded_text import BACKUP_PENDING
@@ -503,11 +504,12 @@ class BackupSender:
         searches = previous.searches if previous else 0
 
         if encoded_job:
+            assert job.spec is not None
             groups = [
                 _candidates(job, group, informed, searches) for group in self._by_preference(peers)
             ]
             holder, reason = await self._find_holder(
-                backup, groups, previous.holder if previous else None
+                job.spec, backup, groups, previous.holder if previous else None
             )
             if peers and not any(groups):
                 reason = "the job's placement.nodes or placement.racks allows no reachable peer"
@@ -574,7 +576,11 @@ class BackupSender:
             return b"", str(error)
 
     async def _find_holder(
-        self, backup: JobBackup, groups: Sequence[Sequence[PeerNode]], holder: NodeId | None
+        self,
+        spec: JobSpec,
+        backup: JobBackup,
+        groups: Sequence[Sequence[PeerNode]],
+        holder: NodeId | None,
     ) -> tuple[NodeId | None, str]:
         """Try each group of candidates in turn, with a timeout of its own."""
         refusals = []
@@ -590,7 +596,7 @@ class BackupSender:
                         return node, ""
                     if refusal == ALREADY_ENDED:
                         return None, OUTDATED_JOURNAL
-                    refusals.append(f"{peer.name}: {refusal}")
+                    refusals.append(f"{peer.name}: {explain_refusal(refusal, spec)}")
         if not any(groups):
             return None, "no peer that could run the job is reachable"
         return None, f"no peer accepts the job ({refusals[0] if refusals else 'timed out'})"

@@ -172,6 +172,19 @@ async def test_refusing_peers_never_receive_the_spec(tmp_path, autojump_clock):
         assert owner.sender.status(job()) == ("n3", "")
 
 
+async def test_older_peers_are_said_to_need_an_upgrade(tmp_path, autojump_clock):
+    async with cluster(tmp_path) as (owner, holder, other):
+        refusal = "the destination rejects the job spec: notify: unknown field; did you mean name?"
+        holder.refusal = other.refusal = refusal
+        notifying = job(replace(SPEC, notifies=True))
+        owner.put(notifying)
+
+        await trio.sleep(10)
+
+        reason = "no peer accepts the job (n2: the agent needs an upgrade for `notify`)"
+        assert owner.sender.status(notifying) == ("", reason)
+
+
 async def test_pinned_job_is_unprotected(tmp_path, autojump_clock):
     async with cluster(tmp_path) as (owner, holder, _):
         owner.put(job(replace(SPEC, is_pinned=True)))
