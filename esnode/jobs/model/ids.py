@@ -19,8 +19,21 @@ class BadJobId(Exception):
 
 def make_job_id(unix_seconds: float, rng: random.Random) -> JobId:
     """Generate a job id."""
+    return _encode(unix_seconds, rng.getrandbits(80))
+
+
+def make_ordered_job_id(unix_seconds: float, rng: random.Random) -> JobId:
+    """Generate a job id that sorts by time even within a millisecond, as a sweep's jobs must.
+
+    The fraction of the millisecond takes the place of the first 12 random bits.
+    """
+    fraction = int(unix_seconds * 1000 % 1 * 2**12)
+    return _encode(unix_seconds, fraction << 68 | rng.getrandbits(68))
+
+
+def _encode(unix_seconds: float, last_80_bits: int) -> JobId:
     milliseconds = int(unix_seconds * 1000) % 2**48
-    number = milliseconds << 80 | rng.getrandbits(80)
+    number = milliseconds << 80 | last_80_bits
     letters = [_ALPHABET[number >> shift & 31] for shift in range(125, -1, -5)]
     return JobId("".join(letters))
 

@@ -209,7 +209,7 @@ class HeldJobCancellation(StopPlan):
 
 def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool) -> JobPlan:
     """Validate a job and, unless `force`, check that some node could run it."""
-    from esnode.jobs.model.ids import make_job_id
+    from esnode.jobs.model.ids import make_ordered_job_id
     from esnode.sdk.jobs.predecessors import with_predecessor_ids
 
     try:
@@ -218,7 +218,7 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
         raise InvalidRequest(*refused.lines) from None
     job, predecessor_names = with_predecessor_ids(session, job)
     _check_size(job)
-    job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
+    job_id = make_ordered_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
     notes = spec_notes(job)
     check = None if force else _fetch_check(session.endpoint, job)
     warnings = _check_feasible(check, job) if check else ()
