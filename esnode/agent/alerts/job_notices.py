@@ -54,6 +54,12 @@ def needs_notice(job: Job) -> bool:
     return not (is_stopped_by_user or job.is_cancelled or job.is_final)
 
 
+def latest_ends(jobs: Iterable[Job]) -> list[Job]:
+    """Keep one end of each job. A job that was resumed can end twice before a message is sent."""
+    by_time = sorted(jobs, key=lambda job: job.ended_unix_seconds or 0.0)
+    return list({job.id: job for job in by_time}.values())
+
+
 def notice_text(jobs: Sequence[Job], node: str) -> str:
     """Describe the ends of one user's jobs, without their commands, variables or output."""
     user = _user_of(jobs[0])
@@ -142,7 +148,7 @@ class JobNotices:
         groups = list(by_user.values())
         if not groups:
             return
-        notices = [self._notification(list(group.values())) for group in groups]
+        notices = [self._notification(latest_ends(group.values())) for group in groups]
         count, answer = await webhook.deliver_some(notices)
         self._accepted[webhook].update(end for group in groups[:count] for end in group)
         if answer.failure:
