@@ -26,7 +26,7 @@ from tests.support.harness.views.terminals import Terminal
 
 pytestmark = pytest.mark.process
 
-LOOK, SHELL, TRAIN, WIDE_AND_SWEEP, MANAGE, JUPYTER, EDITOR = bash_blocks("user-guide.md")
+LOOK, SHELL, TRAIN, WIDE_AND_SWEEP, MANAGE, JUPYTER, SHARE, EDITOR = bash_blocks("user-guide.md")
 GUIDE = Path(__file__).parents[3] / "docs" / "user-guide.md"
 USERS = ADA, BOB, EVE = "ada", "bob", "eve"
 PROJECT = """mkdir bin
@@ -86,6 +86,8 @@ def test_three_users_share_the_gpus_from_different_nodes(nodes_count):
         wait_for_text(EVE, last, LOOK, "H100", 2 * nodes_count)
 
         assert f"trained by {BOB}" in machine.run(BOB, on(last, TRAIN))
+        shared = machine.run(BOB, on(last, f"cp train.py eval.py\n{SHARE}esnode job wait 'eval*'"))
+        assert "gets 6 GB of a shared GPU" in shared
 
         # Eve's shell is on another node than her login, because Bob holds all but the first.
         for node in range(1, nodes_count):
