@@ -270,10 +270,11 @@ class LocalScheduler:
                         priorities[job_id], machine, job_table, history, self.policy, now, why_off
                     )
                 case Preempt():
-                    preemptions.append(
-                        preemption_request_of(decision, job_table, age_seconds=age_seconds)
+                    room = preemption_request_of(decision, job_table, age_seconds=age_seconds)
+                    preemptions.append(room)
+                    waits[job_id] = (
+                        (f"waits to preempt {room.victims_shown}",) if room else decision.lines
                     )
-                    waits[job_id] = decision.lines
         # Plan again with preemption allowed, so that a waiting job can say what it would preempt.
         if not may_preempt and not why_off:
             preemptions += [

@@ -166,6 +166,10 @@ def test_restartable_job_is_preempted_with_a_resume_time():
     assert "lost work: all" in making.line
 
 
+def test_a_job_that_has_yet_to_preempt_names_its_victim():
+    assert waits_of(preempting(""), OTHER).startswith("waits to preempt victim (")
+
+
 def test_observe_mode_plans_preemption_without_acting():
     (room,) = preempting("control_preemption is observe").preemptions
 
