@@ -86,7 +86,7 @@ def test_three_users_share_the_gpus_from_different_nodes(nodes_count):
         wait_for_text(EVE, last, LOOK, "H100", 2 * nodes_count)
 
         assert f"trained by {BOB}" in machine.run(BOB, on(last, TRAIN))
-        shared = machine.run(BOB, on(last, f"cp train.py eval.py\n{SHARE}esnode job wait 'eval*'"))
+        shared = machine.run(BOB, on(last, f"cp train.py eval.py\n{SHARE}esnode job wait eval"))
         assert "gets 6 GB of a shared GPU" in shared
 
         # Eve's shell is on another node than her login, because Bob holds all but the first.
