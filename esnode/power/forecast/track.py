@@ -57,6 +57,7 @@ class Track:
         """Add a positive reading, or the sum of several."""
         number, index = divmod(at_ms // self.step_ms, _CHUNK_STEPS)
         chunk = self._chunks.get(number)
+        is_new = chunk is None
         if chunk is None:
             chunk = _zeros(2 * _CHUNK_STEPS)
             self._chunks[number] = chunk
@@ -64,7 +65,7 @@ class Track:
         chunk[2 * index + 1] += count
 
         # Halve the resolution when the track is full.
-        if len(self._chunks) * _CHUNK_STEPS > 1.05 * STEPS_MAX:
+        if is_new and len(self._chunks) * _CHUNK_STEPS > 1.05 * STEPS_MAX:
             coarser = Track(2 * self.step_ms)
             for step in self._steps(sorted(self._chunks)):
                 coarser.add(*step)

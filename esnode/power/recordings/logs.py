@@ -92,13 +92,14 @@ class LogSource:
         for count, (key, at_ms, watts) in enumerate(readings):
             if count % _PROGRESS_READINGS == 0:
                 self._on_progress(f"reading {table.path}: {count:,} readings")
-            if quantity_of(key) is Quantity.HIGHEST_DRAW:
-                of_draw = scans.get((Quantity.DRAW, key[1]))
-                if of_draw and GPU_WATTS_MIN <= watts <= GPU_WATTS_MAX:
-                    of_draw.maxima.add(at_ms, watts)
-                continue
             scanned = scans.get(key)
             if scanned is None:
+                quantity, labels = key
+                if quantity is Quantity.HIGHEST_DRAW:
+                    of_draw = scans.get((Quantity.DRAW, labels))
+                    if of_draw and GPU_WATTS_MIN <= watts <= GPU_WATTS_MAX:
+                        of_draw.maxima.add(at_ms, watts)
+                    continue
                 scanned = _Scanned(key, is_named_gpu=table.names_gpus)
                 scans[key] = scanned
             scanned.check.add(watts)

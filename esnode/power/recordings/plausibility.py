@@ -77,12 +77,13 @@ class DrawCheck:
 
     def add(self, watts: float) -> None:
         """Count a reading, unless it stands for a missing one."""
-        if _is_reading(watts):
-            self._count += 1
-            if watts > self._bound_watts:
-                self._high_counts[ceil(min(watts, _GPU_WATTS_MAX + 1))] += 1
-            if watts > self.highest_watts:
-                self.highest_watts = watts
+        if not 0 < watts <= self._bound_watts:
+            if not _is_reading(watts):
+                return
+            self._high_counts[ceil(min(watts, _GPU_WATTS_MAX + 1))] += 1
+        self._count += 1
+        if watts > self.highest_watts:
+            self.highest_watts = watts
 
     def require_plausible(self, origin: str, limit_watts: float = 0.0) -> None:
         """Raise `RecordingError` if the high readings are more than glitches.
