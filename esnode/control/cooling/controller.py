@@ -54,6 +54,7 @@ from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.process.process_checks import why_job_protected
 from esnode.model.documents.control import ThermalLimit
 from esnode.model.job_states import Phase
+from esnode.model.readings.thermal_severity import ThermalLevel
 
 log = structlog.get_logger("esnode.heat")
 
@@ -225,7 +226,8 @@ class CoolingController:
                 await self._executor.audit_event(
                     f"GPU {decision.gpu} accepts new jobs again", target=decision.gpu
                 )
-            episode.warnings.clear()
+            if decision.level is ThermalLevel.OK:  # an ignored GPU accepts jobs while it is hot
+                episode.warnings.clear()
         elif not is_excluded and evidence and not self._is_gpu_down(decision):
             await self._run_if_authorized(
                 episode, proposals.exclude_gpu(decision, evidence), self._record_exclusion

@@ -5,6 +5,7 @@ The timeline is the list of notable changes, such as a job's start or a peer's f
 """
 
 import json
+import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -17,12 +18,14 @@ import structlog
 import trio
 
 from cluster.identity.chains import NodeIdentity
+from esnode.base.clock import unix_seconds
 from esnode.base.documents import Document
 from esnode.base.json_lines import append_lines
 from esnode.base.thread_pools import thread_pool
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.events import ClusterEvents
+from esnode.federation.events import RETAINED_EVENTS, ClusterEvents
 from esnode.federation.fanout import ask_all, json_parts
+from esnode.insights.history.repeats import RepeatFolder
 from esnode.insights.history.timeline import (
     Event,
     EventFilter,
@@ -41,47 +44,66 @@ CLUSTER_EVENTS_MAX = 20_000
 """Shared among the nodes of a query, to bound this agent's memory."""
 REASON_CHARACTERS_MAX = 1000
 RETRY_SECONDS = 5.0
+_QUIET_CHECK_SECONDS = 60.0
+"""How often ended series of repeats are looked for while no event occurs."""
 
 
 class TimelineLog:
     """The durable copy of `ClusterEvents`.
 
-    `run` appends new events to the file. `local` reads the file and the unwritten events under the
-    same lock, so that a query sees each event once. `cluster` merges the answers of all nodes.
+    `run` folds repeats, and appends new events to the file. `local` reads the file and the
+    unwritten events under the same lock, so that a query sees each event once. `cluster` merges
+    the answers of all nodes.
     """
 
     def __init__(self, folder: Path, events: ClusterEvents, peers: ClusterPeers) -> None:
         self._path = folder / FILE_NAME
         self._events = events
         self._peers = peers
-        self._written_id = 0
+        self._taken_id = 0
+        self._repeats = RepeatFolder()
+        self._unwritten: deque[Event] = deque(maxlen=RETAINED_EVENTS)
         self._files = trio.Lock()
         self._querying = trio.Lock()
 
     async def run(self) -> None:
         """Append events as they occur. While the disk fails, they wait in memory."""
         logged_error = ""
-        while new_events := await self._events.newer(self._written_id):
-            lines = b"".join(msgspec.json.encode(event) + b"\n" for event in _to_events(new_events))
-            write = partial(append_lines, self._path, lines, fsync=False, bytes_max=FILE_BYTES_MAX)
+        while not self._events.is_closed:
+            if not self._unwritten:
+                with trio.move_on_after(_QUIET_CHECK_SECONDS):
+                    await self._events.newer(self._taken_id)
             try:
-                async with self._files:
-                    await trio.to_thread.run_sync(
-                        write, abandon_on_cancel=True, limiter=thread_pool(__name__)
-                    )
-                    self._written_id = int(str(new_events[-1]["id"]))
-                    logged_error = ""
+                await self._write()
+                logged_error = ""
             except OSError as error:
                 if str(error) != logged_error:
                     logged_error = str(error)
                     log.warning("timeline_not_persisted", detail=logged_error)
                 await trio.sleep(RETRY_SECONDS)
 
+    async def _write(self) -> None:
+        async with self._files:
+            if new_events := self._events.after(self._taken_id):
+                self._taken_id = new_events[-1]["id"]
+            for event in _to_events(new_events):
+                self._unwritten += self._repeats.add(event)
+            now = math.inf if self._events.is_closed else unix_seconds()
+            self._unwritten += self._repeats.end_quiet_series(now)
+            if not self._unwritten:
+                return
+            lines = b"".join(msgspec.json.encode(event) + b"\n" for event in self._unwritten)
+            write = partial(append_lines, self._path, lines, fsync=False, bytes_max=FILE_BYTES_MAX)
+            await trio.to_thread.run_sync(
+                write, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
+            self._unwritten.clear()
+
     async def local(self, wanted: EventFilter) -> NodeTimeline:
         """Return this node's matching events."""
         async with self._files:
-            unwritten = _to_events(self._events.after(self._written_id))
-            events = chain(self._stored(), unwritten)
+            newest = _to_events(self._events.after(self._taken_id))
+            events = chain(self._stored(), list(self._unwritten), self._repeats.held(), newest)
             return await trio.to_thread.run_sync(
                 _select,
                 events,

@@ -13,6 +13,7 @@ from trio.testing import MockClock
 from esnode.control.audit import verify
 from esnode.control.guardrails.rules import EVERYTHING
 from esnode.control.guardrails.types import Mode
+from esnode.model.readings.ignoring.entries import IgnoredConditions
 from tests.support.harness.control.cooling_bench import MOVABLE, CoolingBench
 
 
@@ -292,3 +293,20 @@ async def test_lost_gpu_is_excluded_without_a_thermal_action(bench):
         assert list(life.heat.excluded_gpus()) == [bench.gpus[0]]
         assert not life.executor.guardrails.recent_verdicts(life.executor.now, age_seconds=60)
         assert bench.rules_done() == []
+
+
+async def test_job_that_stays_on_an_ignored_hot_gpu_is_reported_once(bench):
+    ignored = IgnoredConditions(entries=("overheating", "thermal_slowdown"))
+    read = bench.snapshot
+    bench.snapshot = lambda: replace(read(), ignored=ignored)
+
+    def warnings():
+        return [line for line in bench.reported if "is not stopped" in line]
+
+    async with bench.life():
+        job = await bench.submit(replace(MOVABLE, is_preemptible=False))
+        bench.cool(bench.on(job), 0.1)
+        await bench.run_until(warnings)
+        await bench.run(30)
+
+    assert len(warnings()) == len(set(warnings()))
