@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from cluster.base.codec import Value, encode_document
 from cluster.base.structs import replace
 from cluster.migration.messages import printable
-from cluster.status.conditions import Condition, Severity
+from cluster.status.conditions import Condition, ConditionKind, Severity
 
 _BYTES_MAX = 400
 _COUNT_MAX = 15
@@ -28,7 +28,8 @@ _FOLDER = re.compile(r"(?<!\S)/\S{20,}/")
 def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room: int) -> Value:
     """Fit the conditions, most severe first, and then their messages into `room` bytes.
 
-    Notices are frequent and lasting, so their messages are never sent.
+    Notices are frequent and lasting, so their messages are not sent. The exception is an ignored
+    condition, which is a fault that only its message describes.
     """
     ordered = sorted(conditions, key=lambda condition: condition.rank)
     total = len(ordered) + omitted_count
@@ -41,7 +42,10 @@ def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room:
     while entries and not fits():
         entries.pop()
     for index, condition in enumerate(ordered[: len(entries)]):
-        if condition.severity is not Severity.INFO:
+        if (
+            condition.severity is not Severity.INFO
+            or condition.kind == ConditionKind.CONDITION_IGNORED
+        ):
             entries[index] = _entry(condition, condition.message)
             if not fits():
                 entries[index] = _entry(condition, "")

@@ -18,6 +18,11 @@ from cluster.status.conditions import Condition
 from cluster.status.unmet import NodeChecks, UnmetSummary
 from cluster.status.work import WorkDigest
 
+ADJUSTED = "adjusted meter"
+"""The source of a metered draw that the node's model has moved well away from the reading.
+
+Views mark it as an estimate. Power control still treats the node as metered.
+"""
 GPUS_MAX = 16
 FLAGS_MAX = 12
 TEXT_CHARACTERS_MAX = 40
@@ -80,7 +85,7 @@ class NodeState:
     agent_version: str
     power_draw_watts: float | None = None
     power_draw_source: str = ""
-    """Which meter: ``dcmi``, ``psu``, ``hwmon``, ``simulated`` or ``model``."""
+    """Which meter: ``dcmi``, ``psu``, ``hwmon``, ``simulated``, ``model`` or `ADJUSTED`."""
     is_power_draw_estimated: bool = False
     power_draw_age_seconds: float | None = None
     """Age when sent."""

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from cluster.base.ids import RackId
 from cluster.base.members import PRESUMED_UP_STATES, MemberState
 from cluster.base.structs import dataclass
-from cluster.status.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
+from cluster.status.model import ADJUSTED, JobCounts, NodeState, RackBudgetSummary, RackState, Total
 from cluster.status.work import add_work
 
 NO_RACK_BUDGET = RackBudgetSummary()
@@ -48,7 +48,8 @@ def summarise(
     for node in live:
         if (state := node.state) is not None:
             draw_age = _age(node.age_seconds, state.power_draw_age_seconds)
-            draws.append(_Part(state.power_draw_watts, state.is_power_draw_estimated, draw_age))
+            is_estimated = state.is_power_draw_estimated or state.power_draw_source == ADJUSTED
+            draws.append(_Part(state.power_draw_watts, is_estimated, draw_age))
             caps.append(_Part(state.power_cap_watts, False, node.age_seconds))
     held_jobs = [
         JobCounts(held=node.state.jobs.total)

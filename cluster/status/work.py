@@ -53,16 +53,16 @@ class WorkDigest:
     capped_job_count: int = 0
     """Jobs that a power limit slows."""
     lowest_speed_percent: int | None = None
-    """Of the capped jobs."""
+    """Of the capped and the throttled jobs."""
     is_speed_measured: bool = False
     """Otherwise that speed is estimated from a curve."""
     throttled_job_count: int = 0
-    """Jobs that heat or a hardware slowdown throttles. Their speed is unknown."""
+    """Jobs that heat or a hardware slowdown throttles. Their speed is estimated from the clock."""
     unused_gpu_count: int = 0
     longest_unused_seconds: int | None = None
     slowest_job: NamedJob | None = None
     limited_by: str = ""
-    """The source of the slowest job's limit, such as ``rack`` or ``thermal``."""
+    """The source of the slowest job's limit, such as ``rack``, or what throttles it."""
     longest_unused_job: NamedJob | None = None
     gpus: GpuCounts | None = None
     """None if the node has not reported it."""

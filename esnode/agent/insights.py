@@ -6,7 +6,7 @@ root causes and failure risks.
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -39,7 +39,7 @@ from esnode.jobs.model.job import Job
 from esnode.model.documents.status_rows import HistoryState
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.node.controller import PowerController
-from esnode.power.node.view import domain_draws_of, rack_verdict_of
+from esnode.power.node.view import domain_draws_of, rack_verdict_of, unbudgeted_rack_draw_of
 from esnode.telemetry.event_watch import EventWatch
 from esnode.telemetry.metrics.model import AiopsStats, HistoryStats
 
@@ -80,8 +80,8 @@ class Insights:
         peers = ClusterPeers(cluster, state_folder)
         self.timeline = timeline_log.TimelineLog(state_folder, cluster.events, peers)
         self.recorder = _make_recorder(config, environment, cache)
-        self.demand = _make_demand_recorder(config, state_folder, cache, power)
-        self._minutes = _make_minute_recorder(config, state_folder, power)
+        self.demand = _make_demand_recorder(config, state_folder, cache, power, self._cap_watts)
+        self._minutes = _make_minute_recorder(config, state_folder, power, self._cap_watts)
         self._minutes_api = _minute_history.MinuteHistoryApi(self._minutes, peers)
         cluster.rpc_handlers[_minute_history.SERIES_RPC] = self._minutes_api.answer_series
         cluster.rpc_handlers[_minute_history.HIGHEST_RPC] = self._minutes_api.answer_highest
@@ -113,6 +113,10 @@ class Insights:
         cluster.call_before_leaving(self.stop_notices.announce_leave)
         cluster.rpc_handlers[timeline_log.RPC] = self.timeline.answer
         cluster.rpc_handlers[aiops_api.RPC] = self._aiops_api.answer
+
+    def _cap_watts(self) -> float | None:
+        state = self._cluster.own_state
+        return state.power_cap_watts if state else None
 
     def controllers(self) -> dict[str, Controller]:
         """Return the loops of the enabled components."""
@@ -284,7 +288,11 @@ def _is_scraped(cache: SnapshotCache) -> bool:
 
 
 def _make_demand_recorder(
-    config: Config, state_folder: Path, cache: SnapshotCache, power: PowerController
+    config: Config,
+    state_folder: Path,
+    cache: SnapshotCache,
+    power: PowerController,
+    cap_watts: Callable[[], float | None],
 ) -> "Recorder | None":
     if not config.power_demand_retention_days:
         return None
@@ -294,22 +302,30 @@ def _make_demand_recorder(
         assert cache.latest is not None  # the recorder wakes after a tick
         return cache.latest.unix_seconds, cache.latest.snapshot
 
-    return DemandRecorder(state_folder, config, power, latest, partial(rack_verdict_of, power))
+    return DemandRecorder(
+        state_folder, config, power, latest, partial(rack_verdict_of, power), cap_watts
+    )
 
 
 def _make_minute_recorder(
-    config: Config, state_folder: Path, power: PowerController
+    config: Config,
+    state_folder: Path,
+    power: PowerController,
+    cap_watts: Callable[[], float | None],
 ) -> MinuteRecorder | None:
     if not config.power_demand_retention_days:
         return None
 
     def domains() -> list[DomainReading]:
-        return [
+        readings = [
             DomainReading(domain.domain_id, draw, domain.peak_watts)
             for domain, draw in domain_draws_of(power)
         ]
+        if rack := unbudgeted_rack_draw_of(power):
+            readings.append(DomainReading(*rack, peak_watts=None, has_bound=False))
+        return readings
 
-    return MinuteRecorder(state_folder, config, domains)
+    return MinuteRecorder(state_folder, config, domains, cap_watts=cap_watts)
 
 
 def _make_recorder(

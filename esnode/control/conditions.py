@@ -21,6 +21,7 @@ from cluster.power.regulator import BudgetControl
 from cluster.status.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
 from esnode.base.clock import unix_seconds
 from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.gpu_recoveries import GpuRecoveries
 from esnode.control.hardware_conditions import braked_gpus
 from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
@@ -29,6 +30,7 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.model.codes import EventCode, EventMessage
 from esnode.model.power_states import SlotState
 from esnode.model.readings.clock_causes import is_brake_only
+from esnode.model.readings.gpu_labels import with_gpu_named
 from esnode.model.readings.ignoring.entries import IgnoredConditions
 from esnode.power.node.controller import PowerController
 from esnode.power.node.held_back import unmet_demand
@@ -96,6 +98,7 @@ class ConditionMonitor:
     """Adds an event of the given kind to the timeline."""
     _announced_faults: dict[tuple[str, str], str] = field(default_factory=dict)
     """The text of each hardware condition on the timeline, by kind and subject."""
+    _recoveries: GpuRecoveries = field(default_factory=GpuRecoveries)
     _announced: list[str] = field(default_factory=list)
     """The kinds of the power conditions on the timeline."""
     _short_since: float | None = field(default=None)
@@ -116,9 +119,11 @@ class ConditionMonitor:
         ignored = ignored or IgnoredConditions()
         since = {(old.kind, old.subject): old.since_unix_seconds for old in self.conditions}
         now = int(unix_seconds())
+        names = gpu_names(self.work.snapshot) if self.work.snapshot else {}
         current = {}
         try:
-            for new in map(ignored.applied_to, chain(reported, self._triggers())):
+            for condition in chain(reported, self._triggers()):
+                new = ignored.applied_to(with_gpu_named(condition, names))
                 key = new.kind, new.subject
                 first = since.get(key, new.since_unix_seconds or now)
                 current[key] = replace(new, since_unix_seconds=first)
@@ -136,6 +141,14 @@ class ConditionMonitor:
             self.conditions = tuple(sorted(current.values(), key=_importance))
         self._announce_changes()  # not after a failure, which would look like a recovery
         self._announce_faults(ignored)
+        self._announce_recoveries()
+
+    def _announce_recoveries(self) -> None:
+        gpus = self.work.snapshot.gpus if self.work.snapshot else ()
+        for text in self._recoveries.cooled(self.heat.decisions):
+            self.emit_hardware("heat", EventMessage(text, EventCode.GPU_RECOVERED))
+        for text in self._recoveries.returned(gpus):
+            self.emit_hardware("gpu", EventMessage(text, EventCode.GPU_RECOVERED))
 
     def _announce_faults(self, ignored: IgnoredConditions) -> None:
         """Put the start and the end of hardware conditions on the timeline."""

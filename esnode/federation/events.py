@@ -7,7 +7,7 @@ A member's *incarnation* is a number that rises whenever its agent starts again.
 
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 import trio
@@ -20,6 +20,7 @@ from esnode.base.times import utc_text
 from esnode.federation.operator_text import OperatorNameLookup, record_line
 from esnode.model.codes import EventMessage, default_event_code
 from esnode.model.documents.events import ClusterEvent
+from esnode.model.readings.gpu_labels import with_indices
 
 if TYPE_CHECKING:
     from cluster.membership.peer import Effect
@@ -57,6 +58,8 @@ class ClusterEvents:
         """Members that are down since first contact, or since a clean stop."""
         self._stops: dict[NodeId, tuple[float, int | None]] = {}
         """The time of each stop notice, and the incarnation that sent it."""
+        self.gpu_names: Mapping[str, str] = {}
+        """The index of each of this node's GPUs, by UUID. Events name GPUs as the tables do."""
         self.is_closed = False
 
     def begin(self, own_name: str, reason: str) -> None:
@@ -175,6 +178,7 @@ class ClusterEvents:
         """
         if not isinstance(reason, EventMessage):
             reason = EventMessage(reason, default_event_code(kind, step or after))
+        text = with_indices(str(reason), self.gpu_names)
         self._number += 1
         now = self._unix_clock() if at_unix_seconds is None else at_unix_seconds
         event: ClusterEvent = {
@@ -189,7 +193,7 @@ class ClusterEvents:
             "before": before,
             "after": after,
             "step": step,
-            "reason": str(reason) if step is None else f"{step}: {reason}",
+            "reason": text if step is None else f"{step}: {text}",
             "jobs": list(jobs),
             "rack_change": reason.rack_change,
         }

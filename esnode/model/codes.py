@@ -58,6 +58,7 @@ class EventCode(_Code):
     GPU_NOTICE = "gpu-notice", "A GPU error or its resolution, or a release of the GPUs"
     FAULT_BEGAN = "fault-began", "A power brake, or a fault of a supply, driver, GPU or host, began"
     FAULT_ENDED = "fault-ended", "A power brake or hardware fault is no longer reported"
+    GPU_RECOVERED = "gpu-recovered", "A hot GPU has cooled, or a lost GPU answers again"
     GPU_SLOWED = "gpu-slowed", "A GPU slowed down; `after` is the most likely cause"
     GPU_CAPPED = "gpu-capped", "A GPU slowed down under the rack's budget or an efficiency policy"
     RISK_CHANGED = "risk-changed", "A GPU's failure risk changed from `before` to `after`"

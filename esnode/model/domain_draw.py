@@ -24,6 +24,8 @@ class Load(NamedTuple):
     """What the load counts as without a report: a static load's declared maximum."""
     is_bounded: bool = False
     """Whether the load is known to stay within `assumed_watts`."""
+    is_adjusted: bool = False
+    """The node has a meter, but its model has moved the draw well away from the reading."""
 
 
 def add_loads(
@@ -57,11 +59,12 @@ def add_loads(
         watts += unlisted_watts
         source = "estimate" if any(load.is_estimated for load in reported) else "node meters"
         is_complete = all(load.is_bounded for load in unreported)
+    is_adjusted = metered_watts is None and any(load.is_adjusted for load in reported)
     return {
         "watts": watts,
         "source": source,
         "is_complete": is_complete,
-        "is_estimated": source == "estimate" or assumed_watts > 0,
+        "is_estimated": source == "estimate" or assumed_watts > 0 or is_adjusted,
         "assumed_watts": assumed_watts,
         "bound_watts": bound_watts,
         "headroom_watts": None if watts is None else bound_watts - watts,

@@ -16,6 +16,7 @@ UNCONFIRMED: Final = "unconfirmed"
 
 The draw is then held near the devices' draw plus the reserve, so it counts as an estimate.
 """
+_READING_RATIO = 0.05
 _DRAW_PREFIXES = {"bound": "at most ", "model": "~", UNCONFIRMED: "~"}
 
 
@@ -35,3 +36,10 @@ def feedback_source(state: NodeState) -> FeedbackSource | None:
     )
     is_distrusted = ConditionKind.POWER_METER_UNUSABLE in state.flags
     return "node_meter" if is_metered and not is_distrusted else "reserve"
+
+
+def differs_from_reading(draw_watts: float | None, reading_watts: float | None) -> bool:
+    """Whether a node's reported draw is so far from its meter's reading that it is an estimate."""
+    if not (draw_watts and reading_watts):
+        return False
+    return abs(reading_watts - draw_watts) > _READING_RATIO * draw_watts

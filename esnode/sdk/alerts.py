@@ -215,7 +215,8 @@ def is_abridged(node: MemberStatus) -> bool:
     if _is_incomplete(node) or _lacks_ignore_line(node):
         return True
     return any(
-        condition["kind"] not in ROUTINE_KINDS and condition["message"] == traits.summary
+        condition["kind"] == _K.CONDITION_IGNORED  # gossip cuts its subject
+        or (condition["kind"] not in ROUTINE_KINDS and condition["message"] == traits.summary)
         for condition in node["conditions"] or ()
         if (traits := KIND_TRAITS.get(condition["kind"]))
     )

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable, Iterable
-from functools import partial
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -24,7 +23,13 @@ from esnode.insights.history.minutes.recorder import RETENTION_DAYS
 from esnode.insights.history.query import Query
 from esnode.insights.history.recorder import Recorder
 from esnode.insights.history.series import parse_selectors
-from esnode.model.documents.history import HighestDraw, HistoryDocument, RackHistory
+from esnode.model.documents.history import (
+    NO_BUDGET,
+    HighestDraw,
+    HistoryDocument,
+    HistorySeries,
+    RackHistory,
+)
 from esnode.model.routes.node import MINUTE_HISTORY
 from esnode.model.routes.power import RACK_HISTORY
 
@@ -32,6 +37,8 @@ _T = TypeVar("_T")
 
 SERIES_RPC = "minute-history/1"
 HIGHEST_RPC = "highest-draws/1"
+_WITH_NO_BUDGET = b"all"
+"""The request of an agent that knows the bound `NO_BUDGET`. Older ones would show it as 0 W."""
 _MINUTE_MS = 60_000
 _WEEK_SECONDS = RETENTION_DAYS * 86_400
 _RACK_NODES_MAX = 16
@@ -78,7 +85,10 @@ class MinuteHistoryApi:
 
     async def answer_highest(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve the highest draws that this node has recorded."""
-        return json_parts(await self._highest_draws())
+        records = await self._highest_draws()
+        if request != _WITH_NO_BUDGET:
+            records = [record for record in records if record["bound"] != NO_BUDGET]
+        return json_parts(records)
 
     async def _get_series(self, request: Request) -> Response:
         options = parse_query(request, Options)
@@ -109,13 +119,16 @@ class MinuteHistoryApi:
         if not (members or is_own):
             return error_response(f"There is no rack named {shortened(rack)!r}.", 404, "no-rack")
         live = [peer for peer in members if peer.is_live][:_RACK_NODES_MAX]
-        replies, errors = await ask_all(self._peers, live, HIGHEST_RPC, b"", list[HighestDraw])
+        replies, errors = await ask_all(
+            self._peers, live, HIGHEST_RPC, _WITH_NO_BUDGET, list[HighestDraw]
+        )
         records = {peer.name: reply for peer, reply in replies}
         if is_own:
             records[self._peers.own_name()] = await self._highest_draws()
 
         def by_length(name: str) -> tuple[int, str]:
-            return -max(record["recorded_minutes"] for record in records[name]), name
+            of_rack = (record for record in records[name] if record["domain"] == f"rack:{rack}")
+            return -sum(record["recorded_minutes"] for record in of_rack), name
 
         document: RackHistory = {
             "schema": RACK_HISTORY.schema,
@@ -127,11 +140,17 @@ class MinuteHistoryApi:
         return json_response(document)
 
     async def _series(self, options: Options) -> HistoryDocument:
-        # A step close to the sample interval would show jitter as gaps.
-        step_ms = math.ceil(max(1000 * options.seconds / options.points, 1.25 * _MINUTE_MS))
         to_ms = round(1000 * self._unix_clock())
         from_ms = to_ms - 1000 * options.seconds
-        summarize = partial(formats.summarize, step_ms=step_ms, is_rate=False, reduce=_reducer)
+        step_ms = _step_ms(to_ms - from_ms, options.points)
+
+        def summarize(query: Query) -> Iterable[HistorySeries]:
+            # The steps divide the recorded time, or a short record would be drawn too early.
+            nonlocal step_ms
+            query.skip_empty_start()
+            step_ms = _step_ms(to_ms - query.from_ms, options.points)
+            return formats.summarize(query, step_ms=step_ms, is_rate=False, reduce=_reducer)
+
         series, error = await self._read(options.metric, from_ms, to_ms, summarize)
         return {
             "schema": MINUTE_HISTORY.schema,
@@ -176,6 +195,11 @@ class MinuteHistoryApi:
         except (*STORAGE_ERRORS, BadValue, formats.TooManyPoints) as error:
             return [], f"cannot read the history: {error}"
         return found, recorder.stats().error or None
+
+
+def _step_ms(period_ms: int, point_count: int) -> int:
+    """A step close to the sample interval would show jitter as gaps."""
+    return math.ceil(max(period_ms / point_count, 1.25 * _MINUTE_MS))
 
 
 def _reducer(name: str) -> formats.Reduce:

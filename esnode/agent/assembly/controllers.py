@@ -23,6 +23,7 @@ from esnode.agent.reboots import RebootMonitor
 from esnode.agent.resources.monitor import ResourceMonitor
 from esnode.base.clock import unix_seconds
 from esnode.control.stats import count_control
+from esnode.control.status_conditions import gpu_names
 from esnode.federation.clock_check import CLOCK_RPC, ClockCheck
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.stats import cluster_stats
@@ -41,6 +42,7 @@ def make_controllers(
     """Return the controllers by name. `own_state` builds what this node gossips."""
 
     def observe_conditions(snapshot: Snapshot) -> None:
+        components.cluster.events.gpu_names = gpu_names(snapshot)
         conditions = node_conditions(components, controllers, snapshot)
         components.condition_monitor.update(conditions, snapshot.ignored)
 

@@ -209,7 +209,9 @@ def make_migration_service(
         clock=boottime_seconds,
     )
     listing.gpu_counts = free_gpus.counts
-    gpus = GpuLister(listing, peers, availability=free_gpus.by_gpu)
+    gpus = GpuLister(
+        listing, peers, availability=free_gpus.by_gpu, conditions=lambda: monitor.conditions
+    )
     predecessors = PredecessorWatch(
         work=work,
         ownership=ownership,

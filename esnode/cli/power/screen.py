@@ -27,7 +27,7 @@ from esnode.model.documents.power import (
     SlotStatus,
 )
 from esnode.model.domain_draw import METERED
-from esnode.model.feedback import draw_prefix
+from esnode.model.feedback import differs_from_reading, draw_prefix
 from esnode.model.power_states import SLOTS_WITHOUT_NODE, NodePowerState, SlotState
 from esnode.power.report.verdict import unmet_faults
 from esnode.views.text import fields
@@ -48,7 +48,6 @@ if TYPE_CHECKING:
 
 UNSURE_STATES = ("starting", "unavailable")
 """States in which a node does not know whether its rack has a budget."""
-_READING_RATIO = 0.05
 _NO_BUDGET = "has no power budget, so no rack cap applies."
 _MIXED = "while the rack draws more than its budget, only the capped nodes are throttled"
 _LEDGER_COLUMNS = ("SHARE", "DEMAND", "PRIO(0=TOP)", "AGE")
@@ -143,7 +142,7 @@ def _differing_reading(document: NodePowerStatus) -> int | None:
     meter = document.get("node_meter")
     reading = meter.get("reading_watts") if meter and not meter["problem"] else None
     draw = _cap_of(document).get("draw_watts")
-    return reading if reading and draw and abs(reading - draw) > _READING_RATIO * draw else None
+    return reading if differs_from_reading(draw, reading) else None
 
 
 def _summary(domain: DomainStatus, style: TableStyle, meter: MeterTotal | None) -> str:

@@ -493,11 +493,15 @@ def _verdict(snapshot: ClusterSnapshot, row: RackRow, nodes: Sequence[NodeRow]) 
                 if node.status not in DEPARTED_STATES
             ]
         )
-    has_budget = rack in snapshot.slots or row.state.power.budget_watts is not None
+    state = row.state
+    if is_answering and rack not in snapshot.slots:
+        # The operator log decides. A rack's summary repeats a removed budget for a few seconds.
+        state = replace(state, power=RackBudgetSummary(unmet=state.power.unmet))
+    has_budget = rack in snapshot.slots or state.power.budget_watts is not None
     all_clear = snapshot.summarized.get(rack_domain_id(rack))
     static_watts = snapshot.slots.get(rack, BudgetConsumers()).unmetered_watts
     return verdict_of_summary(
-        row.state, all_clear, work, has_budget=has_budget, static_watts=static_watts
+        state, all_clear, work, has_budget=has_budget, static_watts=static_watts
     )
 
 

@@ -31,7 +31,15 @@ from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.validity import certificate_status
 from cluster.status.conditions import ConditionKind
-from cluster.status.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total, count_of
+from cluster.status.model import (
+    ADJUSTED,
+    JobCounts,
+    NodeState,
+    RackBudgetSummary,
+    RackState,
+    Total,
+    count_of,
+)
 from cluster.status.summary import ObservedNode, summarise
 from cluster.status.work import add_gpu_counts
 from esnode.base.times import utc_text
@@ -222,7 +230,8 @@ def describe_node(
                 None if state is None else state.power_draw_watts,
                 age_seconds=power_age,
                 source=None if state is None else state.power_draw_source or None,
-                is_estimated=state is not None and state.is_power_draw_estimated,
+                is_estimated=state is not None
+                and (state.is_power_draw_estimated or state.power_draw_source == ADJUSTED),
             ),
             "cap_watts": quantity(
                 None if state is None else state.power_cap_watts, age_seconds=age, source="agent"

@@ -39,10 +39,12 @@ class DemandRecorder(Recorder):
         power: PowerController,
         latest: Callable[[], tuple[float, Snapshot]],
         verdict: Callable[[], RackVerdict | None] = lambda: None,
+        cap_watts: Callable[[], float | None] = lambda: None,
     ) -> None:
         """`latest` returns the Unix time and snapshot of the newest tick.
 
         `verdict` returns the rack's present draw, caps and peak limit, if they are known.
+        `cap_watts` returns the node's confirmed cap.
         """
         limits = replace(
             config,
@@ -52,6 +54,7 @@ class DemandRecorder(Recorder):
         )
         super().__init__(state_folder / FOLDER, limits, lambda: self._exposition(*latest()))
         self._verdict = verdict
+        self._cap_watts = cap_watts
         self._power = power
         self._is_observing = config.power_control == "observe"
 
@@ -64,6 +67,7 @@ class DemandRecorder(Recorder):
 
     def _exposition(self, unix_seconds: float, snapshot: Snapshot) -> tuple[float, bytes]:
         samples = (*self._rack_samples(unix_seconds), *_node_samples(snapshot))
+        samples += ((record.NODE_CAP, self._cap_watts()),)
         # Whole watts compress far better.
         lines = (f"{key} {value:.0f}\n" for key, value in samples if value is not None)
         return unix_seconds, "".join(lines).encode()
@@ -76,6 +80,7 @@ class DemandRecorder(Recorder):
         if verdict := self._verdict():
             draw_watts = verdict["draw_watts"] if verdict["is_draw_complete"] else None
             yield record.RACK_DRAW, draw_watts
+            yield record.RACK_ESTIMATED, verdict["is_draw_estimated"] or None
             yield record.RACK_CAPS, verdict["caps_watts"]
             yield record.RACK_PEAK, verdict["peak_watts"]
 

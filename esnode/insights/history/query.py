@@ -11,6 +11,7 @@ import math
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -74,6 +75,11 @@ class Query:
             for key, series_id, position in self._series:
                 head_values = () if position is None else next(columns)
                 yield key, self._points(db, series_id, head_values)
+
+    def skip_empty_start(self) -> None:
+        """Move `from_ms` forward to the first sample of any selected series."""
+        firsts = [at_ms for _, points in self.series() for at_ms, _ in islice(points, 1)]
+        self.from_ms = min(firsts, default=self.from_ms)
 
     def _points(
         self, db: sqlite3.Connection, series_id: int, head_values: Sequence[float]

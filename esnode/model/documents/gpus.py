@@ -40,6 +40,8 @@ class GpuRow(TypedDict):
     """For such a GPU, the most memory that one more job may declare."""
     is_ignored: NotRequired[bool]
     """Set if the GPU is down, and its node's `ignore_conditions` accepts that."""
+    ignored_conditions: NotRequired[list[str]]
+    """The kinds of the GPU's present conditions that `ignore_conditions` covers."""
 
 
 class ClusterGpus(TypedDict):

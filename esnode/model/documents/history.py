@@ -1,6 +1,9 @@
 """The documents of the metrics history, the demand record and the minute history."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
+
+NO_BUDGET = "none"
+"""The `bound` of the highest draw of the time in which a rack had no budget."""
 
 
 class SeriesSummary(TypedDict):
@@ -44,13 +47,15 @@ class HighestDraw(TypedDict):
     domain: str
     bound: str
     """``budget`` (or a lower temporary limit), compared with the mean of any 60 s; or ``peak``,
-    compared with single readings."""
+    compared with single readings; or ``none`` for the time without a budget, where `bound_watts`
+    is 0."""
     at_ms: int
     """The sample lies in the two minutes before this time."""
     draw_watts: int
     bound_watts: int
     is_draw_complete: bool
     """Otherwise some node's draw was unknown, and `draw_watts` is a lower bound."""
+    is_draw_estimated: NotRequired[bool]
     recorded_minutes: int
     partial_minutes: int
     """How many of the recorded minutes lack some node's draw."""

@@ -92,9 +92,10 @@ class VerdictWork(TypedDict):
     """Otherwise that slowdown is estimated from a speed curve."""
     slowest_job: VerdictJob | None
     limited_by: str | None
-    """The source of that job's limit: `rack`, `thermal`, `policy`, `calibration` or `other`."""
+    """The source of that job's limit: `rack`, `thermal`, `policy`, `calibration` or `other`.
+    For a throttled job: `heat`, `brake` or `hardware`."""
     throttled_job_count: int | None
-    """Jobs that heat or a hardware slowdown throttles. Their slowdown is unknown."""
+    """Jobs that heat or a hardware slowdown throttles. Their slowdown is that of the clock."""
     unused_gpu_count: int | None
     longest_unused_seconds: int | None
     longest_unused_job: VerdictJob | None

@@ -9,6 +9,8 @@ ClockCause = Literal["brake", "heat", "hardware", "lock", "power"]
 
 HARDWARE_CAUSES = ("brake", "heat", "hardware")
 """The causes whose slowdown no speed curve estimates."""
+GPU_FAULT = "fault"
+"""The `limited_by` of a job that has a lost or faulty GPU."""
 _CAUSES: dict[str, ClockCause] = {
     "hw_power_brake_slowdown": "brake",
     "hw_thermal_slowdown": "heat",
@@ -32,6 +34,18 @@ def core_clock_hertz(reading: GpuReading) -> float | None:
 def core_clock_max_hertz(reading: GpuReading) -> float | None:
     """Return the highest value of that clock."""
     return reading.clock_sm_max_hertz or reading.clock_graphics_max_hertz
+
+
+def hardware_clock_percent(readings: Iterable[GpuReading]) -> int | None:
+    """Return the lowest clock that the hardware throttles, in percent of its highest value."""
+    percents = (
+        min(100, round(100 * hertz / highest_hertz))
+        for reading in readings
+        if clock_cause(reading) in HARDWARE_CAUSES
+        and (hertz := core_clock_hertz(reading))
+        and (highest_hertz := core_clock_max_hertz(reading))
+    )
+    return min(percents, default=None)
 
 
 def is_far_below_limit(draw_watts: float | None, limit_watts: float | None) -> bool:

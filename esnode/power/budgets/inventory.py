@@ -14,6 +14,7 @@ from cluster.base.ids import NodeId
 from cluster.base.members import PRESUMED_UP_STATES
 from cluster.base.structs import dataclass
 from cluster.power.units import Epoch, PowerDomainId
+from cluster.status.model import ADJUSTED
 from esnode.model.documents.cluster import MemberStatus
 from esnode.model.documents.power import SlotStatus
 from esnode.model.documents.rack_power import PowerDocument
@@ -58,7 +59,7 @@ class InventoryNode:
     def has_meter(self) -> bool:
         """Whether the node's own meter or its rack's covers the node."""
         is_own = self.draw_watts is not None and not self.is_draw_estimated
-        return is_own or self.draw_source in (RACK_METER, UNCONFIRMED)
+        return is_own or self.draw_source in (RACK_METER, UNCONFIRMED, ADJUSTED)
 
     @property
     def is_reporting(self) -> bool:

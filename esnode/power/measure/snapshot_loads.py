@@ -33,6 +33,8 @@ class NodeDraw:
     is_estimated: bool
     age_seconds: float | None = None
     """Set if the devices have updated or replaced the meter's reading."""
+    is_adjusted: bool = False
+    """Whether the model has moved a metered draw well away from the reading. For display only."""
 
 
 def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:

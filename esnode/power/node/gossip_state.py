@@ -7,7 +7,7 @@ much of a power budget the node holds, and how much it wants.
 
 from cluster.base.structs import replace
 from cluster.power.regulator import BudgetControl
-from cluster.status.model import NodeState
+from cluster.status.model import ADJUSTED, NodeState
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.node.dependencies import PowerDependencies
 from esnode.power.node.governor import PowerGovernor
@@ -38,7 +38,7 @@ def gossiped_power(
         state = replace(
             state,
             power_draw_watts=draw.watts,
-            power_draw_source=draw.source,
+            power_draw_source=ADJUSTED if draw.is_adjusted else draw.source,
             is_power_draw_estimated=draw.is_estimated,
             power_draw_age_seconds=draw.age_seconds,
         )

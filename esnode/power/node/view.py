@@ -29,7 +29,7 @@ from esnode.power.node.dependencies import NoPowerHardware
 from esnode.power.report.domain.enforcement import domain_conditions, grade
 from esnode.power.report.domain.members import scoped_to
 from esnode.power.report.domain.unused_watts import stranded_watts
-from esnode.power.report.draw import FRESH_SECONDS, domain_draw, is_fresh
+from esnode.power.report.draw import FRESH_SECONDS, domain_draw, draw_without_budget, is_fresh
 from esnode.power.report.fixed_racks import gossiped_fixed_racks
 from esnode.power.report.observed import is_only_observed
 from esnode.power.report.status import DeviceFact, PeerPowerReport, PowerStatus
@@ -279,6 +279,17 @@ def domain_draws_of(controller: PowerController) -> list[tuple[DomainConfig, Dom
         return []
     status = power_status_of(controller)
     return [(config, draw_of(scoped_to(status, config), config)) for config in configs]
+
+
+def unbudgeted_rack_draw_of(controller: PowerController) -> tuple[PowerDomainId, DomainDraw] | None:
+    """Return the draw of this node's rack; None if it has a budget, or outside a cluster."""
+    deps = controller.deps
+    if controller.host is None or deps.rack_state.rack_config is not None:
+        return None
+    meter = deps.meters.rack
+    reports = deps.rack_state.peer_reports(deps.clock())
+    draw = draw_without_budget(reports, meter.watts if meter else None)
+    return rack_domain(controller.host), draw
 
 
 def rack_verdict_of(controller: PowerController) -> RackVerdict | None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from cluster.base.structs import replace
 from cluster.power.meter import AGE_SECONDS_MAX
 from esnode.model.documents.power import NodeMeterStatus
-from esnode.model.feedback import RACK_METER, UNCONFIRMED, FeedbackSource
+from esnode.model.feedback import RACK_METER, UNCONFIRMED, FeedbackSource, differs_from_reading
 from esnode.model.readings.snapshot import Snapshot
 from esnode.model.totals import sum_if_complete
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
@@ -152,6 +152,8 @@ class NodeDrawTracker:
             watts=estimate.watts,
             source=UNCONFIRMED if is_unconfirmed else self.meter.source,
             is_estimated=is_unconfirmed,
+            is_adjusted=not is_unconfirmed
+            and differs_from_reading(estimate.watts, self._reading_watts),
             age_seconds=total.age_seconds,
         )
 

@@ -29,7 +29,7 @@ from cluster.power.recent_caps import ReportedCap
 from cluster.power.rows import AccountReport
 from cluster.power.units import WATTS_MAX, Epoch, PowerDomainId
 from cluster.status.conditions import GATE_CLOSED_PREFIX, ConditionKind
-from cluster.status.model import NodeState
+from cluster.status.model import ADJUSTED, NodeState
 from cluster.status.wire import decode_meters, encode_meters
 from esnode.model.feedback import feedback_source
 from esnode.model.releases import Release, is_unsupported
@@ -406,6 +406,7 @@ class RackStateCache:
                 name=name,
                 draw_watts=state.power_draw_watts,
                 is_draw_estimated=state.is_power_draw_estimated,
+                is_draw_adjusted=state.power_draw_source == ADJUSTED,
                 cap_watts=state.power_cap_watts,
                 age_seconds=max(0.0, now - at),
                 is_unset=state.is_power_unset,

@@ -46,6 +46,15 @@ def domain_draw(
     )
 
 
+def draw_without_budget(
+    reports: Mapping[NodeId, PeerPowerReport], metered_watts: float | None
+) -> DomainDraw:
+    """Return the draw of a rack that has no budget. Its bound and headroom mean nothing."""
+    reported = _reported_loads(reports)
+    silent = (key for key, report in reports.items() if key not in reported and not report.has_left)
+    return add_loads([*reported.values(), *(Load(None) for _ in silent)], metered_watts, 0)
+
+
 def fixed_rack(
     racks: Mapping[str, FixedRack] | None, config: DomainConfig, slot: Slot
 ) -> FixedRack | None:
@@ -56,16 +65,24 @@ def fixed_rack(
     return racks.get(slot.name, FixedRack())
 
 
+def _reported_loads(reports: Mapping[NodeId, PeerPowerReport]) -> dict[NodeId, Load]:
+    return {
+        node_id: Load(
+            round(report.draw_watts),
+            is_estimated=report.is_draw_estimated,
+            is_adjusted=report.is_draw_adjusted,
+        )
+        for node_id, report in reports.items()
+        if report.draw_watts is not None and report.age_seconds is not None and is_fresh(report)
+    }
+
+
 def _loads(
     config: DomainConfig,
     reports: Mapping[NodeId, PeerPowerReport],
     fixed_racks: Mapping[str, FixedRack] | None,
 ) -> Iterator[Load]:
-    reported = {
-        node_id: Load(round(report.draw_watts), is_estimated=report.is_draw_estimated)
-        for node_id, report in reports.items()
-        if report.draw_watts is not None and report.age_seconds is not None and is_fresh(report)
-    }
+    reported = _reported_loads(reports)
     yield from reported.values()
 
     for slot in config.slots:

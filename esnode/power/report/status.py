@@ -93,6 +93,8 @@ class PeerPowerReport:
     cap_watts: float | None
     age_seconds: float | None
     """None if the node never reported."""
+    is_draw_adjusted: bool = False
+    """Whether the source of the draw is `ADJUSTED`."""
     is_unset: bool = False
     """The node reports that its draw is not capped."""
     gate_reason: str = ""

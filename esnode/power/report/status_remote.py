@@ -21,7 +21,7 @@ from cluster.power.ledger.nesting import fixed_racks
 from cluster.power.limit_schedule import rack_limits
 from cluster.power.units import PowerDomainId
 from cluster.status.conditions import ConditionKind
-from cluster.status.model import NodeState
+from cluster.status.model import ADJUSTED, NodeState
 from esnode.model.documents.power import DomainStatus
 from esnode.model.documents.rack_power import RackPowerStatus
 from esnode.model.domain_draw import complete_watts
@@ -187,6 +187,7 @@ def _rack_status(
                 name=node.name,
                 draw_watts=node.state.power_draw_watts,
                 is_draw_estimated=node.state.is_power_draw_estimated,
+                is_draw_adjusted=node.state.power_draw_source == ADJUSTED,
                 cap_watts=node.state.power_cap_watts,
                 age_seconds=node.age_seconds,
                 is_unset=node.state.is_power_unset,

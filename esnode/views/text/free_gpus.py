@@ -3,7 +3,9 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
+from cluster.status.conditions import ConditionKind
 from esnode.base.inputs.ranges import range_list
+from esnode.model.documents.cluster import MemberStatus
 from esnode.model.documents.gpus import GpuRow
 from esnode.model.job_states import GpuAvailability, GpuUse
 from esnode.views.text.cluster_text import count, figure, find
@@ -26,6 +28,28 @@ def state_word(gpu: GpuRow) -> str:
     return (
         GpuAvailability.RESERVED.value if availability == GpuAvailability.IN_USE else availability
     )
+
+
+def ignored_text(gpu: GpuRow) -> str:
+    """Name the faults of a GPU that `ignore_conditions` covers; empty if it has none."""
+    kinds = gpu.get("ignored_conditions")
+    return f"ignored: {', '.join(kinds)}" if kinds else ""
+
+
+def health_text(node: MemberStatus, *, is_silent: bool = False) -> str:
+    """Count a node's healthy GPUs. Its own count includes hot GPUs, because they still work."""
+
+    def subjects(*kinds: str) -> set[str]:
+        conditions = node.get("conditions") or ()
+        return {condition["subject"] for condition in conditions if condition["kind"] in kinds}
+
+    hot = subjects(ConditionKind.OVERHEATING, ConditionKind.THERMAL_SLOWDOWN)
+    hot_count = len(hot - subjects(ConditionKind.GPU_FAULT))
+    healthy = node["gpus"]["healthy"]
+    healthy = None if healthy is None else max(0, healthy - hot_count)
+    verb = "were" if is_silent else "are"
+    text = f"{count(healthy)} of {count(node['gpus']['total'])} GPUs {verb} healthy"
+    return f"{text}; {hot_count} overheating" if hot_count else text
 
 
 def counts_text(gpus: Mapping[str, int | None], users: str = "", *, with_free: bool = True) -> str:

@@ -9,7 +9,7 @@ from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units, cell_text
 from esnode.views.text.columns import ALWAYS, Column
-from esnode.views.text.free_gpus import state_word
+from esnode.views.text.free_gpus import ignored_text, state_word
 
 
 def _state_text(gpu: GpuRow, units: Units) -> str:
@@ -28,8 +28,9 @@ def sharing_text(gpu: GpuRow) -> str:
 
 
 def _jobs_text(gpu: GpuRow) -> str | None:
-    """The room comes first, because a long list of jobs is cut."""
-    return ": ".join(filter(None, (sharing_text(gpu), ", ".join(gpu["jobs"])))) or None
+    """Ignored faults and the room come first, because a long list of jobs is cut."""
+    jobs = ": ".join(filter(None, (sharing_text(gpu), ", ".join(gpu["jobs"]))))
+    return "; ".join(filter(None, (ignored_text(gpu), jobs))) or None
 
 
 _STATE: Column[GpuRow] = fields.text("STATE", "state", keeps=5)

@@ -19,6 +19,9 @@ _LIMIT_SOURCES = {
     "calibration": "a calibration",
     "job": "its own power limit",
     "device": "a GPU that rejects higher limits",
+    "heat": "heat",
+    "brake": "a power brake",
+    "hardware": "a hardware slowdown",
     "other": "a limit set outside esnode",
 }
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from esnode.base.text import counted, duration, percent
 from esnode.model.documents.verdict import RackVerdict, VerdictCause, VerdictJob
+from esnode.model.readings.clock_causes import HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Painter, Units, cell_text, long_watts, plain
 from esnode.views.text.draw import marked_draw
 from esnode.views.text.job_causes import limit_source_text
@@ -92,21 +93,35 @@ def caps_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
 
 def slowdown_text(verdict: RackVerdict) -> str:
     """Count the slowed jobs, and name the slowest with its cause; empty if there are none."""
-    parts = []
+    capped = throttled = ""
     if count := verdict["capped_job_count"]:
-        text = f"{_counted(verdict, count, 'job')} capped"
-        if (ratio := verdict["worst_slowdown_ratio"]) is not None:
-            text += f", {'worst ' if count > 1 else ''}{percent(ratio)}% slower"
-            if not verdict["is_slowdown_measured"]:
-                text += " (estimated)"
-        if job := verdict["slowest_job"]:
-            text += f": {_job_text(job)}"
-        if cause := capping_text(verdict):
-            text += f", {cause}"
-        parts.append(text)
+        capped = f"{_counted(verdict, count, 'job')} capped"
+        if not is_slowest_throttled(verdict):
+            capped += _slowest_text(verdict, count)
     if count := verdict["throttled_job_count"]:
-        parts.append(f"{_counted(verdict, count, 'job')} throttled by heat or a hardware slowdown")
-    return "; ".join(parts)
+        throttled = f"{_counted(verdict, count, 'job')} throttled"
+        if is_slowest_throttled(verdict):
+            return "; ".join(filter(None, (throttled + _slowest_text(verdict, count), capped)))
+        throttled += " by heat or a hardware slowdown"
+    return "; ".join(filter(None, (capped, throttled)))
+
+
+def is_slowest_throttled(verdict: RackVerdict) -> bool:
+    """Whether heat or the hardware slows the slowest job, and not a power limit."""
+    return verdict["limited_by"] in HARDWARE_CAUSES
+
+
+def _slowest_text(verdict: RackVerdict, count: int) -> str:
+    text = ""
+    if (ratio := verdict["worst_slowdown_ratio"]) is not None:
+        text += f", {'worst ' if count > 1 else ''}{percent(ratio)}% slower"
+        if not verdict["is_slowdown_measured"]:
+            text += " (estimated)"
+    if job := verdict["slowest_job"]:
+        text += f": {_job_text(job)}"
+    if cause := capping_text(verdict):
+        text += f", {cause}"
+    return text
 
 
 def _slowing_fault(verdict: RackVerdict) -> VerdictCause | None:

@@ -10,7 +10,7 @@ from markupsafe import Markup
 
 from esnode.views.text.html_page import stepped, time_labels
 from esnode.views.web.local_time import LocalClock
-from esnode.views.web.trends import Point
+from esnode.views.web.trends import Point, Stored, split_estimates
 
 _WIDTH = 640
 _HEIGHT = 250
@@ -41,6 +41,14 @@ class Chart(NamedTuple):
     legend: list[tuple[str, str, str]]
     """The label, the style and the latest value of each line."""
     note: str
+
+
+def draw_lines(points: Sequence[Point], estimated: Stored, *, is_estimated_now: bool) -> list[Line]:
+    """Return the lines of a draw, with its estimated parts in a style of their own."""
+    measured, estimates = split_estimates(points, estimated, is_estimated_now=is_estimated_now)
+    if not is_estimated_now:  # the legend shows the last point, which is no estimate
+        estimates.append((points[-1][0], None))
+    return [Line("Draw", "draw", measured), Line("Estimated draw", "estimate", estimates)]
 
 
 def time_chart(

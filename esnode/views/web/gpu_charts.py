@@ -44,7 +44,7 @@ _FINE_PERIODS = ("15m", "3h")
 
 async def read_node_history(scene: Scene, node: str, *more_minutes: str) -> None:
     """Fetch a node's minute history, and the finer records of the node that serves the page."""
-    power = (series.NODE_DRAW, series.NODE_ESTIMATE, series.GPU_DRAW)
+    power = (series.NODE_DRAW, series.NODE_ESTIMATE, series.NODE_CAP, series.GPU_DRAW)
     metrics = (*power, *(measure.metric for measure in _MEASURES[1:]))
     reads = [partial(scene.read_minutes, node, (*metrics, *more_minutes))]
     if node == scene.own_name and scene.address.period in _FINE_PERIODS:

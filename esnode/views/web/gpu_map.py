@@ -16,7 +16,7 @@ from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, GpuUse
 from esnode.model.routes.jobs import CLUSTER_GPUS
 from esnode.views.text.cluster_text import find, long_watts
 from esnode.views.text.columns import Row
-from esnode.views.text.free_gpus import state_word
+from esnode.views.text.free_gpus import ignored_text, state_word
 from esnode.views.web.address import link
 from esnode.views.web.scene import Scene
 
@@ -151,6 +151,9 @@ def _gpu_cell(gpu: GpuRow, measure: str, scale_watts: float) -> Cell:
         *gpu.get("users", ()),
     ]
     mark = _MARKS.get(state_word(gpu), "")
+    if ignored := ignored_text(gpu):
+        mark = "fault"
+        facts.append(ignored)
     if gpu.get("unused_seconds") and mark != "fault":
         mark = "unused"
         facts.append(f"unused for {duration(gpu['unused_seconds'])}")

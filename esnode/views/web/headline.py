@@ -11,7 +11,12 @@ from typing import Any, NamedTuple
 from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text.cluster_text import long_watts
 from esnode.views.text.power_cause import absence_remedy, down_text
-from esnode.views.text.verdict import capping_text, protection_counts, protection_level
+from esnode.views.text.verdict import (
+    capping_text,
+    is_slowest_throttled,
+    protection_counts,
+    protection_level,
+)
 
 _PROBLEMS = {
     "overloaded": "overloaded",
@@ -66,6 +71,14 @@ def rack_headline(verdicts: Mapping[str, RackVerdict]) -> Headline:
     absent = [node for verdict in verdicts.values() for node in verdict.get("absent_nodes", ())]
     if absent and worst == "enforced":
         return Headline("warning", f"{text}, but {down_text(absent)}", absence_remedy(absent))
+    unmet = [
+        f"Rack {name}: {condition['problem']}."
+        for name, verdict in verdicts.items()
+        for condition in verdict["unmet_conditions"]
+        if condition["severity"] != "info"
+    ]
+    if unmet and worst == "enforced":
+        return Headline("warning", f"{text}, but a condition of the guarantee is not met", unmet[0])
     return Headline(level, text, detail)
 
 
@@ -106,6 +119,8 @@ class Work(NamedTuple):
     is_measured: bool
     slowest_job: Mapping[str, Any] | None
     cause: str
+    is_throttled: bool
+    """Whether heat or the hardware slows the slowest job."""
     unused_count: int | None
     unused_seconds: int | None
     unused_job: Mapping[str, Any] | None
@@ -130,6 +145,7 @@ def work_of(verdicts: Mapping[str, RackVerdict]) -> Work:
         is_measured=verdicts[slowest]["is_slowdown_measured"],
         slowest_job=verdicts[slowest]["slowest_job"],
         cause=capping_text(verdicts[slowest]),
+        is_throttled=is_slowest_throttled(verdicts[slowest]),
         unused_count=total([verdict["unused_gpu_count"] for verdict in verdicts.values()]),
         unused_seconds=verdicts[longest]["longest_unused_seconds"],
         unused_job=verdicts[longest]["longest_unused_job"],

@@ -13,7 +13,7 @@ from esnode.base.text import percent
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.documents.verdict import VerdictCause
 from esnode.model.job_states import LIVE_JOB_STATES, JobState
-from esnode.model.readings.clock_causes import HARDWARE_CAUSES
+from esnode.model.readings.clock_causes import GPU_FAULT, HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.job_causes import CLOCK_CAUSES, limit_source_text, unused_gpus_text
 from esnode.views.text.jobs import POWER
@@ -41,11 +41,19 @@ def slowdown_ratio(job: ClusterJob) -> float:
     return 0.0 if (speed := job.get("speed_ratio")) is None else float(1 - speed)
 
 
+def has_gpu_fault(job: ClusterJob) -> bool:
+    """Whether one of a running job's GPUs is lost or faulty. Its `why` then names the GPU."""
+    return job.get("limited_by") == GPU_FAULT
+
+
 def findings(job: ClusterJob, fault: VerdictCause | None = None) -> Iterator[tuple[str, str]]:
     """Yield the severity and the text of each reason why a job is slow, waits or has ended.
 
     `fault` is what leaves the job's rack less power than its budget has.
     """
+    if has_gpu_fault(job):
+        yield "critical", job["why"]
+        return
     gpu = job.get("slowest_gpu")
     # Report a clock that is low because of the hardware or because it is locked.
     if gpu and gpu["cause"] in (*HARDWARE_CAUSES, "lock"):
@@ -76,10 +84,15 @@ def remark(job: ClusterJob, fault: VerdictCause | None = None) -> str:
 
 
 def by_attention(jobs: Sequence[ClusterJob]) -> list[ClusterJob]:
-    """Sort the jobs with a warning first, then the slowest, then the waiting ones."""
+    """Sort by urgency: a faulty GPU, a warning, the slowdown, and then the waiting jobs."""
 
-    def rank(job: ClusterJob) -> tuple[bool, float, bool]:
+    def rank(job: ClusterJob) -> tuple[bool, bool, float, bool]:
         has_warning = any(level == "warning" for level, _ in findings(job))
-        return not has_warning, -slowdown_ratio(job), job["state"] not in LIVE_JOB_STATES
+        return (
+            not has_gpu_fault(job),
+            not has_warning,
+            -slowdown_ratio(job),
+            job["state"] not in LIVE_JOB_STATES,
+        )
 
     return sorted(jobs, key=rank)

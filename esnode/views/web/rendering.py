@@ -10,12 +10,13 @@ from markupsafe import Markup, escape
 
 from esnode.base.text import UNKNOWN, duration, number, percent_text, short_duration, size
 from esnode.model.documents.cluster import ClusterSummary
+from esnode.model.documents.jobs import ClusterJob
 from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text import fields
 from esnode.views.text import verdict as _verdict
 from esnode.views.text.cluster_text import long_watts, partial_count, quantity
 from esnode.views.text.currents import amperes_text
-from esnode.views.text.free_gpus import counts_text, state_word
+from esnode.views.text.free_gpus import counts_text, health_text, ignored_text, state_word
 from esnode.views.text.jobs import job_state
 from esnode.views.text.power import usable_prefix
 from esnode.views.text.queue import start_unix_seconds
@@ -80,13 +81,20 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         slowdown_sentence=_verdict.slowdown_text,
         unused_sentence=_verdict.unused_text,
         job_state=job_state,
+        job_level=_job_level,
         run_seconds=job_text.run_seconds,
         gpu_state=state_word,
+        ignored_faults=ignored_text,
+        gpu_health=health_text,
         gpu_counts=counts_text,
         job_speed=job_text.speed_text,
         job_remark=job_text.remark,
     )
     return environment
+
+
+def _job_level(job: ClusterJob) -> str:
+    return "critical" if job_text.has_gpu_fault(job) else _STATE_LEVELS.get(job_state(job), "info")
 
 
 def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[float], str]) -> str:

@@ -1,7 +1,7 @@
 """The points of charts: a node's stored history, or else what open pages have seen."""
 
 from collections import deque
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence, Set
 from typing import NamedTuple
 
 from esnode.base.clock import unix_seconds
@@ -26,6 +26,16 @@ class Stored(NamedTuple):
 
     points: Sequence[Point] = ()
     step_seconds: float = 0.0
+
+    @property
+    def times(self) -> set[float]:
+        """The times of the points. The series of one document share their steps."""
+        return {at for at, _ in self.points}
+
+    def with_gaps_at(self, times: Set[float]) -> "Stored":
+        """Return the series with a gap at each of these times, in place of any value."""
+        values = dict(self.points) | dict.fromkeys(times)
+        return self._replace(points=sorted(values.items()))
 
 
 _NOT_STORED = Stored()
@@ -75,6 +85,27 @@ def stored_series(history: HistoryDocument | None, *names: str, **labels: str) -
     return Stored(points, (history.get("step_ms") or 0) / 1000)
 
 
+def split_estimates(
+    points: Sequence[Point], estimated: Stored, *, is_estimated_now: bool
+) -> tuple[list[Point], list[Point]]:
+    """Return a line's measured and its estimated parts.
+
+    `estimated` has a point at each stored estimate, and `is_estimated_now` covers the time since.
+    A change between the two is drawn as estimated, so that the line has no gap there.
+    """
+    times = estimated.times
+    if is_estimated_now:
+        recent = unix_seconds() - max(_GAP_SECONDS, estimated.step_seconds)
+        times |= {at for at, _ in points if at >= recent}
+    flags = [at in times for at, _ in points]
+    measured = [(at, None if at in times else value) for at, value in points]
+    estimates = [
+        (at, value if any(flags[max(0, position - 1) : position + 2]) else None)
+        for position, (at, value) in enumerate(points)
+    ]
+    return measured, estimates
+
+
 def recent_value(stored: Stored) -> float | None:
     """Return the last stored value, unless recording has stopped since."""
     if not stored.points:
@@ -84,11 +115,14 @@ def recent_value(stored: Stored) -> float | None:
 
 
 def _with_gaps(points: Iterable[Point], gap_seconds: float) -> Iterator[Point]:
-    """Interrupt the line where nothing was recorded, because joining it would invent readings."""
+    """Interrupt the line where nothing was recorded, because joining it would invent readings.
+
+    A gap begins at the last reading, because a bound's line holds its value until the next point.
+    """
     previous = None
     for at, value in points:
-        if previous is not None and at - previous > gap_seconds:
-            yield at, None
+        if previous is not None and (value is None or at - previous > gap_seconds):
+            yield previous, None
         yield at, value
         previous = at
 

@@ -6,12 +6,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from esnode.insights.history.minutes import series
 from esnode.insights.history.query import Point
 from esnode.insights.history.series import split_key
-from esnode.model.documents.history import HighestDraw
+from esnode.model.documents.history import NO_BUDGET, HighestDraw
 
 METRICS = (
     series.MINUTE_DRAW,
     series.PARTIAL_DRAW,
     series.BOUND,
+    series.NO_BOUND,
+    series.ESTIMATED,
     series.HIGHEST_DRAW,
     series.PEAK,
 )
@@ -26,17 +28,19 @@ def highest_draws(stored: Iterable[tuple[str, Iterable[Point]]]) -> Iterator[Hig
         name, labels = split_key(key)
         domains[labels.get("domain", "")][name] = dict(points)
     for domain, values in domains.items():
-        partial = values[series.PARTIAL_DRAW]
-        minutes = {**partial, **values[series.MINUTE_DRAW]}
-        yield from _highest(domain, "budget", minutes, values[series.BOUND], partial)
+        minutes = {**values[series.PARTIAL_DRAW], **values[series.MINUTE_DRAW]}
+        no_bounds = dict.fromkeys(values[series.NO_BOUND], 0.0)
+        yield from _highest(domain, "budget", minutes, values[series.BOUND], values)
+        yield from _highest(domain, NO_BUDGET, minutes, no_bounds, values)
         yield from _highest(
-            domain, "peak", values[series.HIGHEST_DRAW], values[series.PEAK], partial
+            domain, "peak", values[series.HIGHEST_DRAW], values[series.PEAK], values
         )
 
 
 def _highest(
-    domain: str, bound: str, draws: _Values, bounds: _Values, partial: _Values
+    domain: str, bound: str, draws: _Values, bounds: _Values, values: Mapping[str, _Values]
 ) -> Iterator[HighestDraw]:
+    partial = values[series.PARTIAL_DRAW]
     times = sorted(draws.keys() & bounds.keys())
     if not times:
         return
@@ -48,9 +52,10 @@ def _highest(
         "draw_watts": round(draws[at_ms]),
         "bound_watts": round(bounds[at_ms]),
         "is_draw_complete": at_ms not in partial,
+        "is_draw_estimated": at_ms in values[series.ESTIMATED],
         "recorded_minutes": len(times),
         "partial_minutes": sum(at_ms in partial for at_ms in times),
-        "over_minutes": sum(draws[at_ms] > bounds[at_ms] for at_ms in times),
+        "over_minutes": sum(0 < bounds[at_ms] < draws[at_ms] for at_ms in times),
     }
 
 

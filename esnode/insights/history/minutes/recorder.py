@@ -40,6 +40,8 @@ class DomainReading(NamedTuple):
     domain: str
     draw: DomainDraw
     peak_watts: int | None
+    has_bound: bool = True
+    """False for a rack without a budget. The bound in `draw` then means nothing."""
 
 
 class MinuteRecorder(Recorder):
@@ -51,7 +53,9 @@ class MinuteRecorder(Recorder):
         config: Config,
         domains: Callable[[], Sequence[DomainReading]],
         unix_clock: Callable[[], float] = unix_seconds,
+        cap_watts: Callable[[], float | None] = lambda: None,
     ) -> None:
+        self._cap_watts = cap_watts
         self._unix_clock = unix_clock
         limits = replace(
             config,
@@ -78,7 +82,8 @@ class MinuteRecorder(Recorder):
         is_due = now - self._sampled_seconds >= _SAMPLE_SECONDS
         if is_due:
             self._sampled_seconds = now
-            for name, gpu, value in node_readings(snapshot):
+            cap = series.NODE_CAP, "", self._cap_watts()
+            for name, gpu, value in (*node_readings(snapshot), cap):
                 if value is not None:
                     self._values[name, gpu].append(value)
         # Under a peak the draw swings around the budget, and fewer readings would distort the mean.
@@ -95,8 +100,8 @@ class MinuteRecorder(Recorder):
             reading.domain: self._windows.get(reading.domain) or MinuteWindow()
             for reading in readings
         }
-        for domain, draw, peak_watts in readings:
-            self._windows[domain].add(now, draw)
+        for domain, draw, peak_watts, has_bound in readings:
+            self._windows[domain].add(now, draw, has_bound=has_bound)
             if peak_watts and draw["watts"] is not None:
                 highest_draw, highest_peak = self._peaks.get(domain, (0, 0))
                 self._peaks[domain] = (
@@ -120,7 +125,12 @@ class MinuteRecorder(Recorder):
             if minute := window.take_highest():
                 name = series.MINUTE_DRAW if minute.is_complete else series.PARTIAL_DRAW
                 yield series_key(name, labels), round(minute.draw_watts)
-                yield series_key(series.BOUND, labels), minute.bound_watts
+                if minute.bound_watts is None:
+                    yield series_key(series.NO_BOUND, labels), 1
+                else:
+                    yield series_key(series.BOUND, labels), minute.bound_watts
+                if minute.is_estimated:
+                    yield series_key(series.ESTIMATED, labels), 1
             if domain in self._peaks:
                 highest_draw, peak_watts = self._peaks[domain]
                 yield series_key(series.HIGHEST_DRAW, labels), highest_draw

@@ -4,6 +4,7 @@ from esnode.power.forecast import record
 
 NODE_DRAW = record.NODE_DRAW
 NODE_ESTIMATE = record.NODE_ESTIMATE
+NODE_CAP = record.NODE_CAP
 GPU_DRAW = record.DRAW
 GPU_UTILIZATION = "esnode_gpu_utilization_ratio"
 GPU_MEMORY = "esnode_gpu_memory_used_bytes"
@@ -19,6 +20,10 @@ PARTIAL_DRAW = "esnode_domain_minute_partial_draw_watts"
 """Replaces `MINUTE_DRAW` if some node's draw was unknown, so that the figure is a lower bound."""
 BOUND = "esnode_domain_bound_watts"
 """The budget or temporary limit of those 60 s; the highest if it changed."""
+NO_BOUND = "esnode_domain_without_bound"
+"""Replaces `BOUND`, with the value 1, if no budget applied for part of those 60 s."""
+ESTIMATED = "esnode_domain_minute_draw_estimated"
+"""Recorded, with the value 1, if part of that draw was estimated."""
 HIGHEST_DRAW = "esnode_domain_highest_draw_watts"
 """The highest single reading. Recorded only under a peak, as is the next."""
 PEAK = "esnode_domain_peak_watts"

@@ -15,20 +15,29 @@ class Minute(NamedTuple):
     """A domain's mean draw over 60 s."""
 
     draw_watts: float
-    bound_watts: int
+    bound_watts: int | None
+    """None if no budget applied for part of the time."""
     is_complete: bool
+    is_estimated: bool
 
     @property
-    def ratio(self) -> float:
-        """The draw relative to the bound."""
-        return self.draw_watts / max(1, self.bound_watts)
+    def is_over(self) -> bool:
+        """Whether the draw exceeded a bound."""
+        return self.bound_watts is not None and self.draw_watts > self.bound_watts
+
+    def is_higher_than(self, other: "Minute") -> bool:
+        """Compare the draws relative to their bounds. Without a bound, an overload comes first."""
+        if self.bound_watts and other.bound_watts:
+            return self.draw_watts / self.bound_watts > other.draw_watts / other.bound_watts
+        return (self.is_over, self.draw_watts) > (other.is_over, other.draw_watts)
 
 
 class _Reading(NamedTuple):
     at_seconds: float
     draw_watts: int
-    bound_watts: int
+    bound_watts: int | None
     is_complete: bool
+    is_estimated: bool
 
 
 class MinuteWindow:
@@ -38,14 +47,17 @@ class MinuteWindow:
         self._readings: deque[_Reading] = deque()
         self._highest: Minute | None = None
 
-    def add(self, now: float, draw: DomainDraw) -> None:
+    def add(self, now: float, draw: DomainDraw, *, has_bound: bool) -> None:
         """Add a reading, which counts until the next."""
         readings = self._readings
         if draw["watts"] is None:
             return
         if readings and now - readings[-1].at_seconds > _GAP_SECONDS_MAX:
             readings.clear()
-        readings.append(_Reading(now, draw["watts"], draw["bound_watts"], draw["is_complete"]))
+        bound_watts = draw["bound_watts"] if has_bound else None
+        readings.append(
+            _Reading(now, draw["watts"], bound_watts, draw["is_complete"], draw["is_estimated"])
+        )
         start = now - MINUTE_SECONDS
         while len(readings) > 1 and readings[1].at_seconds <= start:
             readings.popleft()
@@ -55,12 +67,14 @@ class MinuteWindow:
             reading.draw_watts * (following.at_seconds - max(start, reading.at_seconds))
             for reading, following in pairwise(readings)
         )
+        bounds = [reading.bound_watts for reading in readings if reading.bound_watts is not None]
         minute = Minute(
             joules / MINUTE_SECONDS,
-            max(reading.bound_watts for reading in readings),
+            max(bounds) if len(bounds) == len(readings) else None,
             all(reading.is_complete for reading in readings),
+            any(reading.is_estimated for reading in readings),
         )
-        if self._highest is None or minute.ratio > self._highest.ratio:
+        if self._highest is None or minute.is_higher_than(self._highest):
             self._highest = minute
 
     def take_highest(self) -> Minute | None:

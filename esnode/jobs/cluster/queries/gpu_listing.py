@@ -12,8 +12,10 @@ import trio
 
 from cluster.identity.chains import NodeIdentity
 from cluster.migration.messages import printable
+from cluster.status.conditions import Condition
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import ask_all, json_parts
+from esnode.jobs.cluster.queries.gpu_faults import ignored_kinds
 from esnode.jobs.cluster.queries.listing import CACHE_SECONDS, JobLister
 from esnode.jobs.inventory.capping import is_power_capped
 from esnode.jobs.inventory.holders import owner_of, users_of
@@ -42,7 +44,9 @@ class GpuLister:
         peers: ClusterPeers,
         *,
         availability: Callable[[], Mapping[str, Availability]] = dict,
+        conditions: Callable[[], Iterable[Condition]] = tuple,
     ) -> None:
+        self._conditions = conditions
         self._availability = availability
         self._jobs = jobs
         self._peers = peers
@@ -121,6 +125,8 @@ class GpuLister:
         availability = self._availability()
         for row in rows:
             self._add_holders(row, workloads)
+            if row["uuid"] and (kinds := ignored_kinds(self._conditions(), row["uuid"])):
+                row["ignored_conditions"] = kinds
             if assessed := availability.get(row["uuid"]):
                 row["availability"] = assessed.state.value
                 row["why_not_free"] = printable(assessed.reason) or None

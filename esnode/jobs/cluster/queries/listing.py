@@ -13,6 +13,7 @@ from cluster.migration.messages import printable
 from cluster.status.work import GpuCounts, WorkDigest
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.jobs.cluster.queries.gpu_faults import gpu_fault_text
 from esnode.jobs.cluster.queries.job_speed import estimate_speed
 from esnode.jobs.cluster.queries.listing_wire import (
     ListedJob,
@@ -35,7 +36,13 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.placement.learned_curves import LearnedCurves
 from esnode.jobs.placement.running_curve import running_curve
 from esnode.model.job_states import LIVE_PHASES, JobState, Phase
-from esnode.model.readings.clock_causes import HARDWARE_CAUSES, clock_cause, slowest_gpu
+from esnode.model.readings.clock_causes import (
+    GPU_FAULT,
+    HARDWARE_CAUSES,
+    clock_cause,
+    hardware_clock_percent,
+    slowest_gpu,
+)
 from esnode.model.totals import sum_if_complete
 
 LISTING = "job-list"
@@ -169,6 +176,8 @@ class JobLister:
         """Add the draw of a running job's GPUs, and the speed of the slowest."""
         if not row.gpu_uuids or self.work.snapshot is None:
             return row
+        if fault := gpu_fault_text(self.work.snapshot, row.gpu_uuids):
+            return replace(row, limited_by=GPU_FAULT, why=fault)
         gpus = self.work.snapshot.gpus
         readings = [gpu.reading for gpu in gpus if gpu.uuid in row.gpu_uuids and gpu.reading]
         if len(readings) < len(row.gpu_uuids):
@@ -219,6 +228,7 @@ class JobLister:
             is_speed_measured=is_measured and speed is not None,
             training=training,
             slowest_gpu=slowest_gpu(readings),
+            throttled_clock_percent=hardware_clock_percent(readings),
         )
 
     async def list_jobs(self, *, is_all: bool, rack: str = "", job_id: str = "") -> ClusterJobs:

@@ -89,6 +89,8 @@ class ListedJob:
     has_own_limit: bool | None = None
     """Whether the job runs with a power limit that it asked for; None if unknown."""
     slowest_gpu: SlowestGpu | None = None
+    throttled_clock_percent: int | None = None
+    """The lowest clock that heat or the hardware throttles; not sent to peers."""
     is_demand_assumed: bool = False
     """The job was never seen without a cap, so its speed estimate assumes a default power
     demand.

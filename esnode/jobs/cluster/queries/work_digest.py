@@ -58,13 +58,17 @@ def unlisted_work(snapshot: Snapshot, jobs: Iterable[ListedJob]) -> Iterator[Lis
 def _digest(job: ListedJob) -> WorkDigest:
     named = NamedJob(name=job.name or job.job, user=job.user)
     is_capped = job.speed_percent is not None and job.speed_percent < 100
-    is_throttled = job.slowest_gpu is not None and job.slowest_gpu.cause in HARDWARE_CAUSES
+    cause = job.slowest_gpu.cause if job.slowest_gpu else ""
+    is_throttled = cause in HARDWARE_CAUSES
+    # No speed curve covers a hardware slowdown, so the clock stands in for the speed.
+    speed_percent = job.throttled_clock_percent if is_throttled else job.speed_percent
+    is_slow = speed_percent is not None and speed_percent < 100
     return WorkDigest(
         capped_job_count=int(is_capped),
-        lowest_speed_percent=job.speed_percent if is_capped else None,
+        lowest_speed_percent=speed_percent if is_slow else None,
         is_speed_measured=job.is_speed_measured,
-        slowest_job=named if is_capped else None,
-        limited_by=job.limited_by,
+        slowest_job=named if is_slow else None,
+        limited_by=cause if is_throttled else job.limited_by,
         throttled_job_count=int(is_throttled),
         unused_gpu_count=job.unused_gpu_count or 0,
         longest_unused_seconds=job.unused_seconds or None,

@@ -160,7 +160,9 @@ def _describe_slot(
         "is_observing": is_observing,
         "is_site_limited": fresh_report is not None and fresh_report.is_site_limited,
         "is_draw_modelled": is_draw_modelled(report),
-        "is_draw_estimated": draw is not None and report is not None and report.is_draw_estimated,
+        "is_draw_estimated": draw is not None
+        and report is not None
+        and (report.is_draw_estimated or report.is_draw_adjusted),
         "budget_control": control and control.value,
         "feedback_source": report.feedback_source if report and control else None,
     }

@@ -14,7 +14,7 @@ from esnode.power.forecast import record
 from esnode.views.text.cluster_text import find, long_watts
 from esnode.views.text.columns import is_silent_row
 from esnode.views.text.queue import fold_sweeps
-from esnode.views.web.charts import Chart, Line, time_chart
+from esnode.views.web.charts import Chart, Line, draw_lines, time_chart
 from esnode.views.web.gpu_charts import gpu_charts, history_of, read_node_history
 from esnode.views.web.job_text import by_attention
 from esnode.views.web.notices import alerts_of, events_of
@@ -92,12 +92,17 @@ def _power_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> C
     metrics = (record.NODE_DRAW, record.NODE_ESTIMATE)
     history = history_of(scene, *metrics)
     draw = scene.document("status").get("node_power_watts")
+    estimated = stored_series(history, record.NODE_ESTIMATE)
+    is_estimated = recent_value(estimated) is not None
     if member is not None:
         draw = member["power"]["draw_watts"]["value"]
+        is_estimated = find(member, "power", "draw_watts", "estimated") is True
+    draws = trends.points((name, "draw"), draw, stored_series(history, *metrics))
     cap = find(member, "power", "cap_watts", "value")
+    stored_caps = stored_series(history_of(scene, record.NODE_CAP), record.NODE_CAP)
     lines = [
-        Line("Draw", "draw", trends.points((name, "draw"), draw, stored_series(history, *metrics))),
-        Line("Cap", "caps", trends.points((name, "cap"), cap), is_bound=True),
+        *draw_lines(draws, estimated, is_estimated_now=is_estimated),
+        Line("Cap", "caps", trends.points((name, "cap"), cap, stored_caps), is_bound=True),
     ]
     return time_chart("Node power", lines, long_watts, source_note(scene, history), scene.clock)
 

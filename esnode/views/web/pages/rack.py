@@ -23,7 +23,7 @@ from esnode.views.text.cluster_text import long_watts
 from esnode.views.text.currents import current_state, meter_notes, meter_title
 from esnode.views.text.limits import limit_facts
 from esnode.views.text.power import STATE_WORDS, headroom_parts, state_of_slot
-from esnode.views.web.charts import Chart, Line, time_chart
+from esnode.views.web.charts import Chart, Line, draw_lines, time_chart
 from esnode.views.web.gpu_map import gpu_map
 from esnode.views.web.headline import rack_headline, work_of
 from esnode.views.web.highest_draws import highest_rows
@@ -33,8 +33,21 @@ from esnode.views.web.scene import NotFound, Scene, together
 from esnode.views.web.trends import Trends, source_note, stored_series
 
 _JOBS_MAX = 25
-_METRICS = (record.RACK_DRAW, record.RACK_CAPS, record.BUDGET, record.RACK_PEAK)
-_MINUTE_METRICS = (series.MINUTE_DRAW, series.PARTIAL_DRAW, series.BOUND, series.PEAK)
+_METRICS = (
+    record.RACK_DRAW,
+    record.RACK_ESTIMATED,
+    record.RACK_CAPS,
+    record.BUDGET,
+    record.RACK_PEAK,
+)
+_MINUTE_METRICS = (
+    series.MINUTE_DRAW,
+    series.PARTIAL_DRAW,
+    series.ESTIMATED,
+    series.BOUND,
+    series.NO_BOUND,
+    series.PEAK,
+)
 _WEEK_LIFETIME_SECONDS = 30.0
 
 
@@ -141,20 +154,31 @@ def _circuit(circuit: CircuitCurrentStatus) -> dict[str, Any]:
 
 def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
     demand = scene.document_of("demand", DEMAND)
-    is_fine = bool(demand and demand["series"])
-    history = demand if is_fine else scene.document_of("minutes", MINUTE_HISTORY)
+    minutes = scene.document_of("minutes", MINUTE_HISTORY)
+    # The demand record lacks the time without a budget.
+    without_budget = stored_series(minutes, series.NO_BOUND).times
+    is_fine = bool(demand and demand["series"]) and not without_budget
+    history = demand if is_fine else minutes
+    draws = (record.RACK_DRAW, series.MINUTE_DRAW)
+    recorded = stored_series(history, *draws, series.PARTIAL_DRAW).times
 
     def line(label: str, style: str, metrics: tuple[str, ...], watts: int | None) -> Line:
-        key = "rack", scene.address.subject, label
-        points = trends.points(key, watts, stored_series(history, *metrics))
-        return Line(label, style, points, is_bound=style in ("budget", "peak"))
+        stored = stored_series(history, *metrics)
+        if is_bound := style in ("budget", "peak"):
+            stored = stored.with_gaps_at((recorded - stored.times) | without_budget)
+        points = trends.points(("rack", scene.address.subject, style), watts, stored)
+        return Line(label, style, points, is_bound=is_bound)
 
     bounds = [watts for watts in (verdict["budget_watts"], verdict["limit_watts"]) if watts]
     # In the same line, a partial sum would look like a drop in the rack's draw.
     draw = verdict["draw_watts"]
     whole, part = (draw, None) if verdict["is_draw_complete"] else (None, draw)
     lines = [
-        line("Draw", "draw", (record.RACK_DRAW, series.MINUTE_DRAW), whole),
+        *draw_lines(
+            line("Draw", "draw", draws, whole).points,
+            stored_series(history, record.RACK_ESTIMATED, series.ESTIMATED),
+            is_estimated_now=verdict["is_draw_estimated"],
+        ),
         line("Draw of the reporting nodes", "gpu1", (series.PARTIAL_DRAW,), part),
         line("Caps", "caps", (record.RACK_CAPS,), verdict["caps_watts"]),
         line(

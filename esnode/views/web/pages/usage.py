@@ -7,6 +7,7 @@ report into a `Scene`, and then `describe`, which computes the values of the tem
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from esnode.insights.accounting.usage import FREE_KINDS
 from esnode.model.documents.report import ReportRow, UsageReport
 from esnode.model.routes.control import REPORT
 from esnode.views.text.usage import (
@@ -59,12 +60,20 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "title": "Usage",
         "total": report["total"] if report else None,
         "total_cells": figure_cells(report["total"]) if report else {},
+        "job_hours": _job_hours(scene.document_of("job", REPORT)),
         "by_user": _table(report),
         "by_account": _table(scene.document_of("account", REPORT)),
         "by_job": _table(scene.document_of("job", REPORT)),
         "warnings": list(dict.fromkeys(warnings))[:_ROWS_MAX],
         "notes": list(usage_notes(report)) if report else [],
     }
+
+
+def _job_hours(report: UsageReport | None) -> float | None:
+    """Only the report by job tells jobs from unmanaged processes."""
+    if report is None:
+        return None
+    return sum(row["gpu_hours"] for row in report["rows"] if row["kind"] not in FREE_KINDS)
 
 
 def _table(report: UsageReport | None) -> UsageTable:

@@ -3,6 +3,7 @@
 Tests that the stored and served figures equal a direct calculation from the readings.
 """
 
+import json
 import random
 from statistics import fmean
 from types import SimpleNamespace
@@ -38,7 +39,8 @@ class Rack:
         for watts in draws:
             self.seconds += 1
             loads = [Load(watts)] if is_complete else [Load(watts), Load(None)]
-            self.readings = [DomainReading("rack:r01", add_loads(loads, None, budget), PEAK)]
+            draw = add_loads(loads, None, budget or 0)
+            self.readings = [DomainReading("rack:r01", draw, budget and PEAK, budget is not None)]
             written_at = self.recorder._tick_seconds
             self.recorder.observe(replace(self.snapshot, taken_at_seconds=self.seconds))
             if self.recorder._tick_seconds != written_at:
@@ -124,3 +126,35 @@ def test_node_that_was_down_hides_no_overload_of_its_peers():
     short = record | {"draw_watts": 5200, "recorded_minutes": 30, "over_minutes": 2}
 
     assert highest.merge([long, short]) == [short | {"recorded_minutes": 900}]
+
+
+async def test_draw_without_a_budget_is_recorded_and_is_no_overload(rack):
+    rack.play([3370] * 200, budget=4000)
+    rack.play([4200] * 180, budget=None)
+    rack.play([3370] * 200, budget=4000)
+
+    found = await rack.highest()
+    assert (found["none"]["draw_watts"], found["budget"]["draw_watts"]) == (4200, 3370)
+    assert found["none"]["over_minutes"] == found["budget"]["over_minutes"] == 0
+    for_older_agent = json.loads(b"".join(await rack.api.answer_highest(None, b"")))
+    assert {record["bound"] for record in for_older_agent} == {"budget", "peak"}
+
+
+@pytest.mark.parametrize("days", [1, 7])
+async def test_overload_in_a_short_record_is_charted_at_its_time(rack, days):
+    rack.play([3000] * 1800 + [5400] * 120 + [3000] * 300)
+
+    document = await rack.api._series(Options(metric=series.MINUTE_DRAW, seconds=days * 86_400))
+
+    times = [at / 1000 - START for at, watts in document["series"][0]["points"] if watts == 5400]
+    assert times
+    assert all(1800 <= at <= 1980 for at in times)
+
+
+async def test_nodes_cap_is_recorded(rack):
+    for cap_watts in (2390, 1400):
+        rack.recorder._cap_watts = lambda watts=cap_watts: watts
+        rack.play([1000] * 200)
+
+    points = await rack.points(series.NODE_CAP, 900)
+    assert (points[0], points[-1]) == (2390, 1400)

@@ -1,0 +1,109 @@
+"""The charts and the highest draws show only what was recorded."""
+
+import pytest
+
+from esnode.base.clock import unix_seconds
+from esnode.insights.history.minutes import series
+from esnode.views.text.html_page import stepped
+from esnode.views.web.charts import time_chart
+from tests.support.harness.views.web_pages import figures, visible_text
+from tests.unit.esnode.agent.api.test_view import documents, pages_of
+
+STEP_SECONDS = 75
+RECORD = {"domain": "rack:r01", "bound": "budget", "at_ms": 0, "is_draw_complete": True}
+RECORD |= {"draw_watts": 3370, "bound_watts": 4000, "recorded_minutes": 30}
+RECORD |= {"partial_minutes": 0, "over_minutes": 0}
+
+
+@pytest.fixture
+def drawn(monkeypatch):
+    """The values of the power chart's lines as they are drawn, by style and step."""
+    lines_by_style = {}
+    start = unix_seconds() - 8 * STEP_SECONDS
+
+    def chart(title, lines, *arguments, **options):
+        for line in lines if "ower" in title else ():
+            points = stepped(line.points) if line.is_bound else line.points
+            lines_by_style[line.style] = {
+                round((at - start) / STEP_SECONDS): value
+                for at, value in points
+                if value is not None
+            }
+        return time_chart(title, lines, *arguments, **options)
+
+    for page in ("rack", "node"):
+        monkeypatch.setattr(f"esnode.views.web.pages.{page}.time_chart", chart)
+    return lines_by_style
+
+
+def served_with(values_by_metric):
+    """Serve eight steps of the minute history, where None was not recorded."""
+    start_ms = round(1000 * (unix_seconds() - 8 * STEP_SECONDS))
+    stored = [
+        {
+            "name": name,
+            "labels": {},
+            "points": [
+                (start_ms + 1000 * STEP_SECONDS * step, value)
+                for step, value in enumerate(values)
+                if value is not None
+            ],
+        }
+        for name, values in values_by_metric.items()
+    ]
+    return documents() | {
+        "/v1/history/minutes": {"series": stored, "step_ms": 1000 * STEP_SECONDS},
+        "/v1/racks/r01/history": {"highest": [RECORD], "nodes": ["n1"]},
+    }
+
+
+@pytest.mark.parametrize("period", ["15m", "7d"])
+async def test_budgets_line_ends_while_no_budget_applied(drawn, period):
+    served = served_with(
+        {
+            series.MINUTE_DRAW: [3370] * 3 + [4200] + [3370] * 4,
+            series.BOUND: [4000] * 3 + [None] + [4000] * 4,
+            series.NO_BOUND: [None] * 3 + [1],
+        }
+    )
+    fine = {"name": "esnode_rack_verdict_draw_watts", "labels": {}, "points": [(0, 3370)]}
+    served["/v1/demand"] = {"series": [fine], "step_ms": 6000}
+
+    await pages_of(served).html(f"rack=r01&period={period}")
+
+    assert drawn["draw"][3] == 4200
+    assert sorted(drawn["budget"]) == [0, 1, 2, 4, 5, 6, 7]
+
+
+async def test_highest_draw_includes_the_time_without_a_budget():
+    served = served_with({})
+    unbounded = RECORD | {"bound": "none", "draw_watts": 4200, "bound_watts": 0}
+    served["/v1/racks/r01/history"]["highest"].append(unbounded)
+
+    markup = await pages_of(served).html("rack=r01")
+
+    assert figures(markup)["rack:r01 highest none"] == "4.20 kW"
+    assert "Never over" not in visible_text(markup)
+
+
+async def test_nodes_cap_is_the_recorded_one_and_is_not_held_across_a_gap(drawn):
+    caps = [2390, 1400, 1400, None, None, None, 2390, 2390]
+
+    await pages_of(served_with({series.NODE_CAP: caps})).html("node=n1")
+
+    assert drawn["caps"] == {0: 2390, 1: 1400, 2: 1400, 6: 2390, 7: 2390}
+
+
+@pytest.mark.parametrize(
+    ("query", "metrics"),
+    [
+        ("rack=r01", {series.MINUTE_DRAW: [2100, 2100, 2300], series.ESTIMATED: [None, None, 1]}),
+        ("node=n1", {series.NODE_DRAW: [2100, 2100], series.NODE_ESTIMATE: [None, None, 2300]}),
+    ],
+)
+async def test_estimated_draw_has_a_line_of_its_own(drawn, query, metrics):
+    markup = await pages_of(served_with(metrics)).html(query)
+
+    assert 2300 not in drawn["draw"].values()
+    assert drawn["estimate"][2] == 2300
+    assert "Estimated draw" in visible_text(markup)
