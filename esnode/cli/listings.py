@@ -38,7 +38,7 @@ from esnode.views.text import fields
 from esnode.views.text.filter import parse_filter, parse_order, sort_rows
 from esnode.views.text.free_gpus import availability_lines
 from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
-from esnode.views.text.jobs import job_state, missing_jobs, speed_notes
+from esnode.views.text.jobs import job_state, last_known_state, missing_jobs, speed_notes
 from esnode.views.text.no_gpus import why_gpus_are_unknown
 from esnode.views.text.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import one_line
@@ -243,14 +243,14 @@ def jobs(
     absent_states: list[str] = []
 
     def selected(listed: list[_Job]) -> list[_Job]:
-        present = {job_state(job) for job in listed}
+        present = {state for job in listed for state in _states_of(job)}
         # If no job is in a wanted state, `no_match` names the states that there are.
         absent_states[:] = [] if present & wanted_states else sorted(present)
         return [
             job
             for job in listed
             if (not wanted_users or job["user"] in wanted_users)
-            and (not wanted_states or job_state(job) in wanted_states)
+            and (not wanted_states or _states_of(job) & wanted_states)
         ]
 
     def no_match() -> str:
@@ -303,6 +303,11 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
       esnode job list --all
     """
     ctx.invoke(jobs, is_local=True, is_all=is_all, as_json=as_json)
+
+
+def _states_of(job: AnyJob) -> set[str]:
+    """Return the values of `--state` that select a job."""
+    return {job_state(job), last_known_state(job)}
 
 
 def _words(options: Sequence[str]) -> set[str]:

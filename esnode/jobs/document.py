@@ -159,6 +159,7 @@ def summarize(view: JobView) -> JobSummary:
         "decided_unix_seconds": _decided_unix_seconds(job),
         "promised_by": optional_utc_text(job.promised_by_unix_seconds or None),
         "attempt": job.history.attempts,
+        "run_seconds": job.total_run_seconds if job.phase is Phase.ENDED else None,
         "restarts": None if status is None else status.restarts,
         "requeues": job.requeues_count,
         "exit_code": job.exit_code,

@@ -328,7 +328,7 @@ def job_of_a_dead_node(row):
     for name, backup in (("far", "a peer has its spec"), ("pinned", "unprotected")):
         shown = row.run("n3", f"job show {name}")
         assert shown.exit_code == 3
-        assert re.search(rf"queued or running, \d+ s ago.* backup: {backup}", words(shown))
+        assert re.search(rf"last known: running, \d+ s ago.* backup: {backup}", words(shown))
 
     row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
     row.wait(5)

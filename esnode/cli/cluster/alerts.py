@@ -22,7 +22,7 @@ from esnode.model.documents.cluster import Alert
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.sdk.alerts import read_alerts
 from esnode.sdk.base.errors import parsing_response
-from esnode.views.text.alert_advice import ignore_prompt
+from esnode.views.text.alert_advice import shared_ignore_advice
 from esnode.views.text.alerts import alert_place, alert_text
 from esnode.views.text.cluster_text import Painter, cell_text, colored, plain
 from esnode.views.text.folding import RUNS_MAX, TROUBLED_MAX, generic
@@ -109,9 +109,13 @@ def render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) -
         age = group[0]["age_seconds"]
         lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {first_line}")
         lines += [" " * len(head) + line for line in further_lines]
-        lines += [" " * len(head) + line for line in wrap(ignore_prompt(group[0]))]
-        if ignore_line := group[0].get("ignore_line"):
-            lines.append(" " * len(head) + cell_text(ignore_line))  # not wrapped, for copying
+
+    if advice := shared_ignore_advice(listed):
+        lines.append("")
+    for prompt, setting in advice:
+        lines += wrap(prompt, width=len(head) + text_width)
+        if setting:
+            lines.append(f"  {setting}")  # not wrapped, for copying
 
     if is_long:
         # A long list has its totals first, and counts alerts. A short one counts its rows.

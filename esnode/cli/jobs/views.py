@@ -323,6 +323,7 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
         ("submitted", job["submitted_at"] or UNKNOWN),
         ("started", job["started_at"] or UNKNOWN),
         ("ended", job["ended_at"] or UNKNOWN),
+        ("run time", duration(job.get("run_seconds"))),
         ("GPUs", ", ".join(job["gpus"]) or f"{job['gpu_count']} requested"),
         ("main pid", UNKNOWN if job["main_pid"] is None else str(job["main_pid"])),
         ("CPU", number(job["cpu_seconds"], " s", 1)),

@@ -14,7 +14,7 @@ The result feeds the usage report. The terms:
 Every increase of a counter goes to some consumer, so the consumers add up to the counters.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from statistics import fmean
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -34,7 +34,7 @@ from esnode.insights.accounting.usage import (
 from esnode.jobs.cluster.queries.job_speed import Speed, estimate_speed
 from esnode.jobs.inventory.holders import declared_user, split_by_user
 from esnode.jobs.inventory.unused import UNUSED_AFTER_SECONDS, UnusedGpus
-from esnode.jobs.inventory.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
+from esnode.jobs.inventory.workloads import OWN, SCHEDULED_KINDS, UNMANAGED, Workload
 from esnode.jobs.model.accounts import account_of
 from esnode.jobs.placement.running_curve import running_curve
 from esnode.model.readings.gpu import GpuReading
@@ -87,6 +87,8 @@ class MeterContext(NamedTuple):
     """The site's curve, for workloads that have none of their own."""
     own_curve_of: "Callable[[Workload, Sequence[GpuReading]], OwnCurve | None] | None" = None
     """Returns a workload's learned curve. Overrides `curve_of`, and covers Slurm jobs and pods."""
+    known_jobs: "Callable[[], Iterable[Job]]" = tuple
+    """Returns the jobs in this node's journal, including those that have ended."""
 
 
 class GpuMark(msgspec.Struct):
@@ -345,6 +347,38 @@ class UsageMeter:
                     if speed.is_capped and consumer in self.measured:
                         usage.measured_seconds += held_seconds
                     usage.saved_joules += saved_watts.get(consumer, 0.0) * held_seconds
+        if shares is _UNOBSERVED:
+            self._charge_ended_jobs(gpu.uuid, previous_shares, seconds, context)
+
+    def _charge_ended_jobs(
+        self, gpu: str, previous_shares: _Shares, gap_seconds: float, context: MeterContext
+    ) -> None:
+        """Move the GPU time of the jobs that exited during a gap from `UNOBSERVED` to those jobs.
+
+        The journal says when they ran, but not what they drew. The energy therefore stays
+        unobserved, and a report marks each job's own as a lower bound.
+        """
+        gap_start = context.unix_seconds - gap_seconds
+        shares = {holder.id: share for holder, share in previous_shares.items()}
+        for job in context.known_jobs():
+            started, exited = job.started_unix_seconds, job.exited_unix_seconds
+            if job.is_live or started is None or exited is None or exited <= gap_start:
+                continue
+            # A requeued job no longer lists its GPUs, and the mark may be older than a job's start.
+            if job.id not in shares and gpu not in job.gpus:
+                continue
+            consumer = Consumer(OWN, job.id, _storable(job.name), _storable(job.owner.user))
+            self.accounts[_kind_and_id(consumer)] = account_of(job)
+            seconds = max(0.0, exited - max(started, gap_start))
+            share = shares.get(job.id, 1.0)
+            for hour, hour_fraction in _hours(exited, seconds):
+                unobserved = self._usage(hour, Consumer(UNOBSERVED), context)
+                held_seconds = min(seconds * hour_fraction * share, unobserved.gpu_seconds)
+                unobserved.gpu_seconds -= held_seconds
+                unobserved.charged_seconds -= held_seconds
+                usage = self._usage(hour, consumer, context)
+                usage.gpu_seconds += held_seconds
+                context.rates.apply(usage)
 
     def _add_pause(
         self, gpu: str, consumer: Consumer, hour: int, pause: Usage, context: MeterContext

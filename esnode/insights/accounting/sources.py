@@ -97,6 +97,7 @@ class UsageSources:
             limit_source=lambda uuid: self._power.limit_source(uuid),
             own_limit=lambda uuid: self._power.limits.job_limit_watts(uuid),
             own_curve_of=self._curves.own_curve_of,
+            known_jobs=lambda: self._jobs.job_table,
             site_curve=self._curves.site,
             optimizer_joules=self._policies.saved_joules(),
         )

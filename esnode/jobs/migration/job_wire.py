@@ -221,6 +221,8 @@ def _history(value: object) -> JobHistory:
     are_counts_valid = all(0 <= count <= _ID_MAX for count in counts)
     if not are_counts_valid or not all(map(math.isfinite, amounts)):
         raise Malformed("invalid job history")
+    if not 0 <= (history.total_run_seconds or 0.0) <= _ID_MAX:
+        raise Malformed("invalid job history")
     if history.gpu_use and not history.gpu_use.is_valid:
         raise Malformed("invalid job history")
 

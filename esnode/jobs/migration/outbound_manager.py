@@ -371,7 +371,8 @@ class OutboundManager:
         migration.is_reported = outcome is not None
         name = self.peers.name_of(migration.departure.plan.to)
         is_placement = migration.cause == "placement"
-        released = ("placed", f"on {name}") if is_placement else ("moved", f"to {name}")
+        move = ": ".join(filter(None, (f"to {name}", migration.departure.plan.reason)))
+        released = ("placed", f"on {name}") if is_placement else ("moved", move)
         events_by_outcome = {
             MigrationStep.RELEASED: released,
             MigrationStep.REOWNED: ("came back", f"{name} declined it: {message}"),

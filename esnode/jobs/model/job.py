@@ -109,6 +109,8 @@ class Job:
     """How often a user resumed the job on this node."""
     limit_used_seconds: float = 0.0
     """Run time of finished attempts that counts towards `time_limit`; a resume resets it."""
+    total_run_seconds: float | None = None
+    """Run time of finished attempts on all nodes; None if there is none, or if one is unknown."""
     checkpoint: CheckpointEvidence | None = None
     """None until an attempt of a checkpointing job has ended."""
     crashes_count: int = 0
@@ -128,6 +130,7 @@ class Job:
             progress_lost=self.progress_lost,
             progress_lost_unix_seconds=self.progress_lost_unix_seconds,
             limit_used_seconds=self.limit_used_seconds,
+            total_run_seconds=self.total_run_seconds,
             checkpoint=self.checkpoint,
             crashes=self.crashes_count,
             has_oom_kill=self.has_oom_kill,

@@ -158,6 +158,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         tokens=end.tokens,
         gpu_use=end.gpu_use,
         exited_unix_seconds=end.exited_unix_seconds,
+        run_seconds=end.run_seconds if end.has_run else 0.0,
     )
 
 

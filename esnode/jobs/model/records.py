@@ -66,6 +66,7 @@ class JobHistory:
     checkpoint: CheckpointEvidence | None = None
     crashes: int = 0
     has_oom_kill: bool = False
+    total_run_seconds: float | None = None
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,6 +182,8 @@ class Ended(Record):
     """When the attempt was last seen running."""
     has_oom_kill: bool = False
     """The OOM killer ended a process of this attempt, or of one that this attempt continued."""
+    run_seconds: float | None = None
+    """How long the attempt was seen running; None in records before 0.12.0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

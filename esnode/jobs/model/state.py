@@ -203,6 +203,7 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
         case Stopped() | Ended():
             job = replace(
                 _apply_lifecycle(job, record),
+                total_run_seconds=_total_run_seconds(job, record),
                 checkpoint=record.checkpoint or job.checkpoint,
                 exited_unix_seconds=record.exited_unix_seconds,
                 has_oom_kill=record.has_oom_kill,
@@ -308,6 +309,15 @@ def _used_seconds(job: Job, record: Stopped) -> float:
     return job.limit_used_seconds + record.run_seconds
 
 
+def _total_run_seconds(job: Job, record: Stopped | Ended) -> float | None:
+    if not job.is_live:
+        return job.total_run_seconds
+    earlier_seconds = job.total_run_seconds if job.history.attempts > 1 else 0.0
+    if earlier_seconds is None or record.run_seconds is None:
+        return None
+    return earlier_seconds + record.run_seconds
+
+
 def _cancelled(job: Job, record: Cancelled) -> Job:
     _check_phase(job, "be cancelled after its end", Phase.ENDED)
     reason = record.cancel_reason
@@ -391,6 +401,7 @@ def _reassigned(job: Job, record: Reclaimed | ReclaimedByPeer) -> Job:
         handed_work="",
         data_digest="",
         replaces="",
+        total_run_seconds=None,  # the job may have run on the other node
         reason=record.reason,
         ended_unix_seconds=None,
     )
@@ -415,6 +426,7 @@ def _submitted(record: Submitted) -> Job:
         earlier_attempts=history.attempts,
         requeues_count=history.requeues,
         limit_used_seconds=history.limit_used_seconds,
+        total_run_seconds=history.total_run_seconds,
         energy_joules=history.energy_joules,
         tokens=history.tokens,
         gpu_use=history.gpu_use,

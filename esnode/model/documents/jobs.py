@@ -40,6 +40,8 @@ class _JobFields(JobIdentity):
     started_at: str | None
     ended_at: str | None
     is_cancelled: NotRequired[bool]
+    run_seconds: NotRequired[float | None]
+    """The run time of all attempts on all nodes; null until the job has ended, or if unknown."""
     mean_gpu_utilization_ratio: NotRequired[float | None]
     """Over all attempts, without the time beside other jobs on a GPU. The cluster's list has this
     key and the next only for an ended job."""
@@ -231,6 +233,10 @@ class ListedJobRow(_JobFields):
     unused_gpu_count: NotRequired[int | None]
     unused_seconds: NotRequired[int | None]
     stopped_state: NotRequired[str]
+    last_state: NotRequired[str]
+    """Of a job in the state `held`: its state when its node last reported it, if that is known."""
+    attempt: NotRequired[int]
+    """The number of starts on all nodes. It and `run_seconds` appear from the second start."""
     backup: NotRequired[HeldJobBackup]
     """Only for a job in the state `held`."""
     is_demand_assumed: NotRequired[bool]

@@ -139,7 +139,7 @@ def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
     """Raise with all that the cluster knows of a job, if the job's node is down."""
     jobs = _all_jobs(endpoint)
     for job in _held_among(jobs, text):
-        state = job.get("stopped_state", "queued or running")
+        state = job.get("last_state") or job.get("stopped_state", "queued or running")
         backup = job["backup"]
         holder = "" if backup["is_unprotected"] else "a peer has its spec; "
         raise Unreachable(

@@ -2,6 +2,7 @@
 
 from esnode.model.documents.cluster import Alert
 from esnode.views.text.cluster_text import cell_text
+from esnode.views.text.sentences import sentence
 
 
 def alert_place(alert: Alert) -> str:
@@ -14,4 +15,5 @@ def alert_text(alert: Alert) -> str:
     message = cell_text(alert["message"])
     subject = alert["subject"]
     is_named = not subject or subject in message or message.startswith("GPU ")
-    return message[:1].upper() + message[1:] + ("" if is_named else f" ({cell_text(subject)})")
+    names = (subject, alert["node"], alert["rack"])
+    return sentence(message, names) + ("" if is_named else f" ({cell_text(subject)})")

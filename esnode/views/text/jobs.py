@@ -35,6 +35,11 @@ def job_state(job: AnyJob) -> str:
     return str(job["state"])
 
 
+def last_known_state(job: AnyJob) -> str:
+    """Return `job_state`, or the state that a job had before its node became unreachable."""
+    return str(job.get("last_state") or job_state(job))
+
+
 def format_state(job: JobSummary, template: str) -> str:
     """Fill `template` with a job's state and reason, unless one of them says it all."""
     state = job_state(job)

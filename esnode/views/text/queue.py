@@ -16,6 +16,7 @@ from esnode.views.text.columns import ALWAYS, Column
 
 _Job = TypeVar("_Job", bound=AnyJob)
 _FOLDED_JOBS_MIN = 4
+_NUMBER = re.compile(r"\d+(\.\d+)?(e-?\d+)?")
 
 TIME_LEFT_COLUMN: Column[AnyJob] = fields.seconds(
     "TIME_LEFT", "time_left_seconds", write=duration, keeps=9
@@ -38,7 +39,7 @@ def with_time_left(job: AnyJob, reason: str) -> str:
 def fold_sweeps(jobs: Sequence[_Job]) -> tuple[list[_Job], dict[str, int]]:
     """Keep the first job of each sweep; also return how many more each stands for, by job ID.
 
-    A sweep is one user's jobs in the same state, whose names agree up to their first digit or dash.
+    A sweep is one user's jobs in the same state, whose names differ only in their numbers.
     Running jobs keep their rows, because each has its own figures.
     """
     sizes = Counter(map(_sweep_of, jobs))
@@ -56,9 +57,10 @@ def fold_sweeps(jobs: Sequence[_Job]) -> tuple[list[_Job], dict[str, int]]:
 def _sweep_of(job: AnyJob) -> tuple[object, ...] | None:
     if job.get("scheduler") or job.get("phase") not in (Phase.QUEUED, Phase.ENDED, JobState.HELD):
         return None
-    stem = re.split(r"[-_.\d]", job["name"], maxsplit=1)[0]
+    stem = _NUMBER.sub("0", job["name"])
     node = job.get("node") if job["state"] == JobState.HELD else None
-    return job["user"], stem, job["state"], job.get("is_cancelled"), job["gpu_count"], node
+    state = job["state"], job.get("last_state"), job.get("is_cancelled")
+    return job["user"], stem, state, job["gpu_count"], node
 
 
 def start_unix_seconds(job: AnyJob) -> float | None:

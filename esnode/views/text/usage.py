@@ -1,6 +1,6 @@
 """The usage report as a table with notes, for `esnode report` and the web view."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import range_list
@@ -31,6 +31,7 @@ _FIGURES = (
 _OPTIONAL_FIGURES = ("CHARGE", "COST", "CO2 KG", "SAVED KWH", "GAINED H")
 """These need a price, a carbon intensity, a policy or a budget. An empty column is omitted."""
 _LATENCY_HEADINGS = ("TTFT MS", "TPOT MS")
+_HEADINGS = {name: name for name in (*_FIGURES, *_LATENCY_HEADINGS)}
 _LATENCY_NOTE = (
     "TTFT and TPOT are the inference servers' own mean times to the first token, and for each "
     "later token."
@@ -130,8 +131,11 @@ def amount_text(value: float | None) -> str:
     return number(value, digits=4 if value and abs(value) < 0.01 else 2)
 
 
-def usage_notes(document: UsageReport) -> Iterator[str]:
-    """Yield the period, and what the table's marks and gaps mean."""
+def usage_notes(document: UsageReport, headings: Mapping[str, str] = _HEADINGS) -> Iterator[str]:
+    """Yield the period, and what the table's marks and gaps mean.
+
+    `headings` has the table's own heading for each column that it has, by the CLI's column name.
+    """
     total = document["total"]
     nodes = document["nodes"]
     # The times are UTC text in ISO 8601, which sorts chronologically.
@@ -159,11 +163,14 @@ def usage_notes(document: UsageReport) -> Iterator[str]:
         yield "The table covers only GPUs, without CPUs and the rest of each node."
 
     if total.get("unused_gpu_hours"):
-        yield "UNUSED H is time in which a job held a GPU at under 1% utilization for 60 s or more."
+        yield (
+            f"{headings['UNUSED H']} is time in which a job held a GPU at under 1% utilization "
+            "for 60 s or more."
+        )
     if any(_AT_LEAST in cell for row in (total, *document["rows"]) for cell in _figures(row)):
         yield ">= marks a sum that leaves out time without readings, as under MIG or in an outage."
     yield from gain_lines(total)
-    if _has_latency(document):
+    if _has_latency(document) and "TTFT MS" in headings:
         yield _LATENCY_NOTE
     if any(row["is_estimated"] for row in document["rows"]):
         yield "~ is estimated: the GPU was shared or partitioned, or had no usable energy counter."
@@ -172,11 +179,14 @@ def usage_notes(document: UsageReport) -> Iterator[str]:
     if total["unmetered_gpu_hours"]:
         yield f"Energy is missing for {amount_text(total['unmetered_gpu_hours'])} GPU-hours."
     if total.get("charge") is None and any(row.get("charge") for row in document["rows"]):
-        yield "The total CHARGE needs gpu_price_per_hour, in one currency, on every node."
+        yield (
+            f"The total {headings['CHARGE']} needs gpu_price_per_hour, in one currency, "
+            "on every node."
+        )
     if total["energy_kilowatt_hours"] is not None:
         if total["cost"] is None:
             yield "Cost needs energy_price_per_kilowatt_hour, in one currency, on every node."
-        if total["carbon_kilograms"] is None:
+        if total["carbon_kilograms"] is None and "CO2 KG" in headings:
             yield "CO2 needs carbon_intensity_grams_per_kilowatt_hour on every node."
 
 

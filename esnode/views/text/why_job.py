@@ -19,8 +19,9 @@ def job_line(job: ClusterJob) -> str:
     if job["state"] == JobState.HELD:
         node = job["node_name"]
         is_unprotected = "backup" in job and job["backup"]["is_unprotected"]
-        remedy = job["why"] if is_unprotected else stuck_jobs_text(node)
-        return one_line(f"{job['name']} is on {node}, which is unreachable; {remedy}.")
+        remedy = job["backup"]["advice"] if is_unprotected else stuck_jobs_text(node)
+        state = f" (last known state: {job['last_state']})" if job.get("last_state") else ""
+        return one_line(f"{job['name']} is on {node}, which is unreachable{state}; {remedy}.")
     if job["state"] in UNSUCCESSFUL_JOB_STATES:
         has_failed = job["state"] == JobState.FAILED
         outcome = "failed" if has_failed else f"was {job_state(job)}"

@@ -9,14 +9,14 @@ by them.
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
-from esnode.base.text import percent
+from esnode.base.text import UNKNOWN, duration, percent
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.documents.verdict import VerdictCause
 from esnode.model.job_states import LIVE_JOB_STATES, JobState
 from esnode.model.readings.clock_causes import GPU_FAULT, HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.job_causes import CLOCK_CAUSES, limit_source_text, unused_gpus_text
-from esnode.views.text.jobs import POWER
+from esnode.views.text.jobs import POWER, job_state
 from esnode.views.text.power_cause import cause_remedy, cause_text
 from esnode.views.text.training import is_stalled, rate_text
 
@@ -28,12 +28,20 @@ def speed_text(job: ClusterJob) -> str:
     return speed.write(job, Units.AUTO)
 
 
-def run_seconds(job: ClusterJob) -> float | None:
-    """Return the time from an ended job's last start to its end."""
+def state_text(job: ClusterJob) -> str:
+    """Return a job's state, marked if it dates from before its node became unreachable."""
+    return f"{job['last_state']} (last known)" if job.get("last_state") else job_state(job)
+
+
+def run_time_text(job: ClusterJob) -> str:
+    """Return how long an ended job ran in all its attempts, or else the last one as a bound."""
+    if (seconds := job.get("run_seconds")) is not None:
+        return duration(seconds)
     if not (job["started_at"] and job["ended_at"]):
-        return None
+        return UNKNOWN
     length = datetime.fromisoformat(job["ended_at"]) - datetime.fromisoformat(job["started_at"])
-    return max(0.0, length.total_seconds())
+    bound = "at least " if job.get("attempt", 1) > 1 else ""
+    return bound + duration(max(0.0, length.total_seconds()))
 
 
 def slowdown_ratio(job: ClusterJob) -> float:
@@ -62,7 +70,7 @@ def findings(job: ClusterJob, fault: VerdictCause | None = None) -> Iterator[tup
     if is_stalled(job):
         yield "warning", f"Has made {rate_text(job)}"
     if unused := unused_gpus_text(job):
-        yield "warning", unused[:1].upper() + unused[1:]
+        yield "warning", unused
     if slowdown := slowdown_ratio(job):
         source = limit_source_text(limit) if (limit := job.get("limited_by")) else "a power limit"
         if fault and limit == "rack":
@@ -73,9 +81,7 @@ def findings(job: ClusterJob, fault: VerdictCause | None = None) -> Iterator[tup
     if job["why"]:
         # A job is "held" when its node is unreachable, and it is known only from a backup.
         level = "warning" if job["state"] == JobState.HELD else "info"
-        why = job["why"]
-        is_name_first = why.startswith(f"{job['user']} ")
-        yield level, why if is_name_first else why[:1].upper() + why[1:]
+        yield level, job["why"]
 
 
 def remark(job: ClusterJob, fault: VerdictCause | None = None) -> str:

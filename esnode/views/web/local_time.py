@@ -8,6 +8,7 @@ from esnode.base.clock import unix_seconds
 
 _COOKIE = re.compile(r"(?:^|;)\s*esnode_zone=([\w+/-]{0,64}:-?\d{1,3})\s*(?:;|$)", re.ASCII)
 """The value is the zone's name and its present offset in minutes: ``Europe/Berlin:60``."""
+_UTC_TIME = re.compile(r"\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ\b", re.ASCII)
 _WEEKDAY_SECONDS = 6 * 86_400
 """Within this time, a weekday names only one date."""
 
@@ -45,6 +46,14 @@ class LocalClock:
             return time
         is_near = abs(at - self._now.timestamp()) < _WEEKDAY_SECONDS
         return f"{local:%a} {time}" if is_near else f"{local:%Y-%m-%d} {time}"
+
+    def with_local_times(self, message: str) -> str:
+        """Rewrite the UTC times in a message, which the agents word without knowing the reader."""
+
+        def local(match: re.Match[str]) -> str:
+            return self.text(match[0], with_seconds=not match[0].endswith(":00Z")) or match[0]
+
+        return _UTC_TIME.sub(local, message)
 
 
 def _load_zone(cookie: str) -> tzinfo:

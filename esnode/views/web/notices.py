@@ -8,7 +8,7 @@ from esnode.base.inputs.ranges import range_list
 from esnode.model.documents.cluster import Alert
 from esnode.model.documents.events import ClusterEvent
 from esnode.sdk.alerts import list_alerts, standalone_alerts
-from esnode.views.text.alert_advice import ignore_advice
+from esnode.views.text.alert_advice import shared_ignore_advice
 from esnode.views.text.alerts import alert_place, alert_text
 from esnode.views.text.events import what_and_why
 from esnode.views.text.folding import generic
@@ -39,6 +39,8 @@ class Alerts(NamedTuple):
     """Of severity `info`: nobody has to act."""
     problem_count: int
     omitted_count: int
+    ignore_advice: list[tuple[str, str]]
+    """Prompts, each with a line of esnode.toml or an empty string."""
 
 
 def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts:
@@ -62,6 +64,7 @@ def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts
         notices=list(map(describe, notices[:_GROUPS_MAX])),
         problem_count=sum(map(len, problems)),
         omitted_count=sum(map(len, (*problems[_GROUPS_MAX:], *notices[_GROUPS_MAX:]))),
+        ignore_advice=shared_ignore_advice(filter(is_wanted, alerts)),
     )
 
 
@@ -74,13 +77,12 @@ def describe(alerts: list[Alert]) -> AlertGroup:
         alert_place(alert) for alert in alerts if alert["next_step"] != first["next_step"]
     ]:
         advice += f" Repeat for {range_list(dict.fromkeys(others), _NAME_RUNS_MAX)}."
-    advice = f"{advice} {ignore_advice(first)}".strip()
     return AlertGroup(
         severity=first["severity"],
         place=range_list(dict.fromkeys(map(alert_place, alerts)), _NAME_RUNS_MAX),
         href=href,
         text=alert_text(first),
-        next_step=advice,
+        next_step=advice.strip(),
         age_seconds=first["age_seconds"],
     )
 

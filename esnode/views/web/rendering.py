@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 import jinja2
+from jinja2.runtime import Context
 from markupsafe import Markup, escape
 
 from esnode.base.text import UNKNOWN, duration, number, percent_text, short_duration, size
@@ -20,6 +21,7 @@ from esnode.views.text.free_gpus import counts_text, health_text, ignored_text, 
 from esnode.views.text.jobs import job_state
 from esnode.views.text.power import usable_prefix
 from esnode.views.text.queue import start_unix_seconds
+from esnode.views.text.sentences import sentence
 from esnode.views.text.text import one_line
 from esnode.views.text.usage import amount_text, unused_hours_text
 from esnode.views.web import job_text
@@ -55,7 +57,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
     environment.filters.update(
         prose=_prose,
         expected_start=start_unix_seconds,
-        sentence=lambda text: text[:1].upper() + text[1:],
+        sentence=_sentence,
         level=lambda state: _STATE_LEVELS.get(state, "info"),
         watts=long_watts,
         amperes=amperes_text,
@@ -82,7 +84,8 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         unused_sentence=_verdict.unused_text,
         job_state=job_state,
         job_level=_job_level,
-        run_seconds=job_text.run_seconds,
+        job_state_text=job_text.state_text,
+        run_time=job_text.run_time_text,
         gpu_state=state_word,
         ignored_faults=ignored_text,
         gpu_health=health_text,
@@ -125,6 +128,18 @@ def _displayable(value: object) -> object:
     return one_line(value) if type(value) is str else value
 
 
-def _prose(text: str) -> Markup:
-    """Set `commands` as code. The text is escaped first, so it cannot add markup."""
-    return Markup(_COMMAND.sub(r"<code>\1</code>", str(escape(one_line(text)))))
+@jinja2.pass_context
+def _sentence(context: Context, text: str) -> str:
+    return sentence(text, context["scene"].names)
+
+
+@jinja2.pass_context
+def _prose(context: Context, text: str) -> Markup:
+    """Set `commands` as code, and other times in the reader's zone.
+
+    The text is escaped first, so it cannot add markup.
+    """
+    parts = _COMMAND.split(str(escape(one_line(text))))
+    parts[::2] = map(context["scene"].clock.with_local_times, parts[::2])
+    parts[1::2] = [f"<code>{command}</code>" for command in parts[1::2]]
+    return Markup("".join(parts))

@@ -82,10 +82,10 @@ class Scene:
             partial(self.read, "jobs", f"/v1/cluster/jobs?standalone=1{ended}&{scope}"),
         )
 
-    async def read_events(self, **only: str) -> None:
+    async def read_events(self, limit: int = 2 * EVENTS_MAX, **only: str) -> None:
         """Fetch the latest events of a small cluster."""
         if self.is_small:
-            path = "/v1/cluster/timeline" + link(limit=str(2 * EVENTS_MAX), **only)
+            path = "/v1/cluster/timeline" + link(limit=str(limit), **only)
             await self.read("events", path, _SLOW_DOCUMENT_REFRESHES * self.lifetime_seconds)
 
     async def read_history(self, name: str, route: str, metrics: Sequence[str]) -> None:
@@ -177,6 +177,20 @@ class Scene:
             {node["name"]: node["rack"] for node in self.cluster["nodes"]} if self.cluster else {}
         )
 
+    @cached_property
+    def names(self) -> set[str]:
+        """The names of nodes, racks and users, which keep their case at a sentence's start."""
+        listed = {name for job in self.jobs for name in (job["node_name"], job["user"])}
+        return {self.own_name, *self.racks_of_nodes, *self.racks_of_nodes.values(), *listed}
+
+    def listed_rack(self) -> str:
+        """Return the rack to which a list is restricted; empty if none. Raises `NotFound`."""
+        name = self.address.rack
+        racks = self.cluster["racks"] if self.cluster else ()
+        if name and not any(rack["id"] == name for rack in racks):
+            raise NotFound(f"There is no rack named {name} in this cluster.")
+        return name
+
     def power_fault(self, job: ClusterJob) -> VerdictCause | None:
         """Return the fault that leaves a job's rack less power than its budget has."""
         name = self.racks_of_nodes.get(job["node_name"])
@@ -187,8 +201,11 @@ class Scene:
 
     def job_link(self, job: ClusterJob) -> str:
         """Link to a job's page."""
-        rack = None if self.is_small else self.racks_of_nodes.get(job["node_name"])
-        return link(job=job["id"], rack=rack)
+        return self.job_link_on(job["id"], job["node_name"])
+
+    def job_link_on(self, job_id: str, node_name: str) -> str:
+        """Link to the page of a job that ran on a node."""
+        return link(job=job_id, rack=None if self.is_small else self.racks_of_nodes.get(node_name))
 
     def missing_gpus(self) -> list[str]:
         """Say whose GPUs are not listed, and why."""

@@ -21,7 +21,7 @@ IDENTIFIER = re.compile(
 _ALWAYS_HIDDEN = ("user", "users", "by", "operator")
 """These hold a name even if it looks like an ID."""
 
-_JOB = "state phase result stopped_state scheduler limited_by engine kind node_name"
+_JOB = "state phase result stopped_state last_state scheduler limited_by engine kind node_name"
 _EVENT = "kind code node seen_by before after"
 _INCIDENT = "symptom root_cause node"
 SAFE_KEYS = {

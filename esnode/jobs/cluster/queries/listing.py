@@ -28,6 +28,7 @@ from esnode.jobs.cluster.queries.work_digest import (
     without_start_up_speed,
     work_digest,
 )
+from esnode.jobs.cluster.recovery.backups import JobBackup
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.inventory.holders import allocation_source
 from esnode.jobs.inventory.workloads import OWN, Workload
@@ -391,6 +392,7 @@ def _cancelled_job(held: HeldBackup) -> ListedJob:
         is_cancelled=True,
         why="the node was removed, and the job was then cancelled",
         stopped_state="",
+        last_state="",
         backup=None,
     )
 
@@ -400,7 +402,9 @@ def held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
     backup = held.backup
     is_unprotected = not held.has_spec or bool(held.refusal)
     advice = _held_advice(held, is_unprotected=is_unprotected, is_removed=is_removed)
-    state = "" if is_unprotected else backup.stopped_state
+    last_state = _last_state(backup)
+    reason = backup.stopped_reason
+    story = f"{last_state} ({reason})" if reason not in ("", last_state) else last_state
     return ListedJob(
         job=backup.job,
         epoch=backup.epoch,
@@ -412,11 +416,21 @@ def held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
         gpu_count=backup.gpu_count,
         submitted_unix_seconds=backup.submitted_unix_seconds,
         started_unix_seconds=None,
-        ended_unix_seconds=None,
-        why=f"{state}; {advice}" if state else advice,
+        ended_unix_seconds=backup.ended_unix_seconds,
+        why=f"last known state: {story}; {advice}" if last_state else advice,
+        last_state=last_state,
         stopped_state=backup.stopped_state,
         backup={"is_unprotected": is_unprotected, "advice": advice},
     )
+
+
+def _last_state(backup: JobBackup) -> str:
+    """Return the job's state when its backup was sent; empty if the backup does not show it."""
+    if backup.stopped_state:
+        return backup.stopped_state
+    if backup.running_unix_seconds is not None:
+        return JobState.RUNNING.value
+    return "" if backup.attempts else JobState.QUEUED.value
 
 
 def _held_advice(held: HeldBackup, *, is_unprotected: bool, is_removed: bool) -> str:

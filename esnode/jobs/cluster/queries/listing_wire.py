@@ -17,6 +17,8 @@ each other. The positions are:
 - 35-36: the position in the queue, and the expected start.
 - 37: the time left.
 - 38: `has_oom_kill`.
+- 39-40: the mean utilization and the peak memory.
+- 41-42: the number of attempts, and their total run time.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -107,6 +109,8 @@ class ListedJob:
     """How long the job has left its GPUs idle; None if unknown, or if the agent is older."""
     stopped_state: str = ""
     """The last state of a stopped job that is known only from its backup; not sent to peers."""
+    last_state: str = ""
+    """The same for any job that is known only from its backup, if the backup shows the state."""
     backup: HeldJobBackup | None = None
     """Only for a job that is known only from its backup; not sent to peers."""
     queue_position: int | None = None
@@ -117,6 +121,10 @@ class ListedJob:
     """The mean utilization of an ended job's GPUs."""
     peak_gpu_mebibytes: int | None = None
     """The most memory that an ended job used on one GPU."""
+    attempt: int | None = None
+    """The number of starts on all nodes; None before the second start."""
+    run_seconds: int | None = None
+    """The total run time of an ended job with several attempts."""
 
 
 def select(
@@ -172,6 +180,8 @@ def listed(view: JobView) -> ListedJob:
     gpu_use = view.gpu_use if job.phase is Phase.ENDED else GpuUseTotals()
     ratio = gpu_use.utilization_ratio
     peak_bytes = gpu_use.peak_memory_bytes
+    attempt = job.history.attempts if job.history.attempts > 1 else None
+    run_seconds = job.total_run_seconds if attempt and job.phase is Phase.ENDED else None
     return ListedJob(
         job=job.id,
         epoch=job.epoch,
@@ -190,6 +200,8 @@ def listed(view: JobView) -> ListedJob:
         has_oom_kill=job.has_oom_kill,
         mean_gpu_percent=None if ratio is None else round(100 * ratio),
         peak_gpu_mebibytes=None if peak_bytes is None else round(peak_bytes / _MEBIBYTE),
+        attempt=attempt,
+        run_seconds=None if run_seconds is None else min(round(run_seconds), _NUMBER_MAX - 1),
         training=view.training,
         time_left_seconds=view.time_left_seconds,
         gpu_uuids=job.gpus if job.is_live else (),
@@ -268,6 +280,11 @@ def describe_listed(one: ListedJob) -> ListedJobRow:
     }
     if job.stopped_state:
         row["stopped_state"] = job.stopped_state
+    if job.last_state:
+        row["last_state"] = job.last_state
+    if job.attempt is not None:
+        row["attempt"] = job.attempt
+        row["run_seconds"] = job.run_seconds
     if job.backup:
         row["backup"] = job.backup
     if job.has_oom_kill:
@@ -304,7 +321,10 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     row = _short_row(job)
     queue: tuple[int | None, ...] = (job.queue_position, job.expected_start_unix_seconds)
     gpu_use = (job.mean_gpu_percent, job.peak_gpu_mebibytes)
-    if gpu_use != (None, None):
+    if job.attempt is not None:
+        attempts = (job.attempt, job.run_seconds)
+        queue = (*queue, job.time_left_seconds, job.has_oom_kill, *gpu_use, *attempts)
+    elif gpu_use != (None, None):
         queue = (*queue, job.time_left_seconds, job.has_oom_kill, *gpu_use)
     elif job.has_oom_kill:
         queue = (*queue, job.time_left_seconds, True)
@@ -422,6 +442,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
             position, expected_start, time_left, *last = (*row[_QUEUE_FIELD:], None, None, None)
             gpu_percent, gpu_mebibytes, *_ = (*last[1:], None, None)
+            attempt, run_seconds, *_ = (*last[3:], None, None)
             return ListedJob(
                 job=read_id(job),
                 epoch=read_epoch(epoch),
@@ -451,6 +472,8 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 has_oom_kill=bool(_read_flag(*last)),
                 mean_gpu_percent=_read_number(gpu_percent, 101),
                 peak_gpu_mebibytes=_read_number(gpu_mebibytes),
+                attempt=_read_number(attempt),
+                run_seconds=_read_number(run_seconds),
                 expected_start_unix_seconds=_read_number(expected_start, _UNIX_SECONDS_MAX),
             )
         case _:

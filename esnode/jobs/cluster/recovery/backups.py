@@ -260,6 +260,7 @@ def recovery_records(
         # The spec can be older than the other fields, and from before the job's first start.
         attempts = max(history.attempts, backup.attempts)
         history = replace(history, attempts=attempts, crashes=backup.crashes_with_node)
+        history = replace(history, total_run_seconds=None)  # the last attempt's length is unknown
         if history.attempts and (lost := _lost_work(spec, backup.stopped_state)):
             history = replace(
                 history,

@@ -28,6 +28,15 @@ def setting_line(entries: Iterable[str]) -> str:
     return f"ignore_conditions = {json.dumps(list(dict.fromkeys(entries)), ensure_ascii=False)}"
 
 
+def entries_of_line(line: str) -> list[str]:
+    """Return the entries of a `setting_line`; empty for any other text."""
+    try:
+        entries = json.loads(line.partition("=")[2])
+    except (ValueError, RecursionError):
+        return []
+    return list(map(str, entries)) if isinstance(entries, list) else []
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IgnoredConditions:
     """The entries of `ignore_conditions`, on a node with certain GPUs."""

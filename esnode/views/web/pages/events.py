@@ -36,7 +36,9 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     events = list(filter(MigrationFolder(events).is_shown, events))
     if address.show != "all":  # one sweep would push everything else off the page
         events = [event for event in events if not _is_routine(event)]
+    newer: list[ClusterEvent] = []
     if address.before:
+        newer = [event for event in events if 1000 * event["unix_seconds"] >= address.before]
         events = [event for event in events if 1000 * event["unix_seconds"] < address.before]
     shown = events[-_PAGE_EVENTS:]
     gaps = list(filter(None, [scene.answers["events"].error])) if scene.is_small else []
@@ -51,6 +53,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "title": "Events",
         "events": describe_events(scene, shown),
         "older": int(1000 * shown[0]["unix_seconds"]) if len(events) > len(shown) else None,
+        "newer": int(1000 * newer[_PAGE_EVENTS]["unix_seconds"]) if newer[_PAGE_EVENTS:] else "",
         "gaps": gaps,
     }
 

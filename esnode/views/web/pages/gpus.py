@@ -17,7 +17,7 @@ async def read(scene: Scene) -> None:
 
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `gpus.html`."""
-    rack = scene.address.rack
+    rack = scene.listed_rack()
     gpus = [gpu for gpu in scene.gpus if rack in ("", scene.racks_of_nodes.get(gpu["node_name"]))]
     lines = list(availability_lines(gpus))
     if scene.address.show == "free":

@@ -10,19 +10,24 @@ from functools import partial
 from typing import Any
 
 from esnode.base.text import percent_text
+from esnode.model.documents.events import ClusterEvent
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.job_states import LIVE_JOB_STATES
+from esnode.model.routes.cluster import TIMELINE
 from esnode.model.routes.control import REPORT
+from esnode.model.uncoded_text import job_step
 from esnode.views.text.training import progress_text, rate_text
 from esnode.views.text.usage import figure_cells
 from esnode.views.web.charts import Line, time_chart
 from esnode.views.web.gpu_charts import gpu_charts, read_node_history
 from esnode.views.web.job_text import findings
-from esnode.views.web.notices import events_of
+from esnode.views.web.notices import describe_events, events_of
 from esnode.views.web.scene import NotFound, Scene, together
 from esnode.views.web.trends import Trends
 
 _SHORT_ID_CHARACTERS = 8
+_EVENTS_READ = 1000
+"""A move causes about a dozen events, and the page lists every move."""
 
 
 async def read(scene: Scene) -> None:
@@ -31,12 +36,12 @@ async def read(scene: Scene) -> None:
     await scene.read_cluster(*filter(None, [rack]))
     await scene.read_work(rack, with_ended=True)
     if rows := _rows(scene):
-        reads = [partial(scene.read_events, job=rows[0]["id"][:256])]
+        reads = [partial(scene.read_events, _EVENTS_READ, job=rows[0]["id"][:256])]
         if rows[0]["state"] in LIVE_JOB_STATES:
             names = [row["node_name"] for row in rows]
             node = scene.own_name if scene.own_name in names else names[0]
             reads.append(partial(read_node_history, scene, node))
-        elif rows[0]["started_at"] and scene.is_small:
+        elif (rows[0]["started_at"] or rows[0]["ended_at"]) and scene.is_small:
             reads.append(partial(scene.read_usage, "job", "30d"))
         await together(*reads)
 
@@ -82,17 +87,25 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
             )
         ),
         "progress": f"{progress_text(job)}: {rate_text(job)}" if job.get("training") else "",
-        "usage": _usage(scene),
+        "usage": _usage(scene, job["id"]),
+        "moves": describe_events(scene, _moves(scene)),
         "gpus": gpus,
         "charts": charts,
         "events": events_of(scene),
     }
 
 
-def _usage(scene: Scene) -> Mapping[str, str] | None:
+def _moves(scene: Scene) -> list[ClusterEvent]:
+    """Return the job's completed migrations. Placing a queued job on a node is not a move."""
+    timeline = scene.document_of("events", TIMELINE)
+    events = timeline["events"] if timeline else []
+    return [event for event in events if event["kind"] == "job" and job_step(event) == "moved"]
+
+
+def _usage(scene: Scene, job_id: str) -> Mapping[str, str] | None:
     """Return the job's cells of `esnode report`, which cover all of its attempts."""
     report = scene.document_of("job", REPORT)
-    rows = (row for row in (report["rows"] if report else ()) if row["id"] == scene.address.subject)
+    rows = (row for row in (report["rows"] if report else ()) if row["id"] == job_id)
     return next(map(figure_cells, rows), None)
 
 

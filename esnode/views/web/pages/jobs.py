@@ -5,7 +5,8 @@ from collections import Counter
 from typing import Any
 
 from esnode.model.documents.jobs import ClusterJob
-from esnode.model.job_states import JobState
+from esnode.model.job_states import UNSUCCESSFUL_JOB_STATES, JobState, Phase
+from esnode.views.text.jobs import last_known_state
 from esnode.views.text.queue import fold_sweeps
 from esnode.views.web.job_text import by_attention
 from esnode.views.web.scene import Scene
@@ -27,16 +28,16 @@ async def read(scene: Scene) -> None:
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `jobs.html`."""
     address = scene.address
-    rack = address.rack
+    rack = scene.listed_rack()
     jobs = [job for job in scene.jobs if rack in ("", scene.racks_of_nodes.get(job["node_name"]))]
     users = Counter(job["user"] for job in jobs if job["user"])
     jobs = [job for job in jobs if address.user in ("", job["user"])]
     ended = sorted(filter(_has_ended, jobs), key=lambda job: job["ended_at"] or "", reverse=True)
     if address.show == "failed":
-        ended = [job for job in ended if job["state"] in _FAILED_STATES]
-    waiting = [job for job in jobs if job["state"] == JobState.QUEUED]
+        ended = [job for job in ended if last_known_state(job) in _FAILED_STATES]
+    waiting = [job for job in jobs if _is_waiting(job)]
     waiting.sort(key=lambda job: job.get("queue_position") or math.inf)
-    running = [job for job in jobs if job["state"] != JobState.QUEUED and not _has_ended(job)]
+    running = [job for job in jobs if not (_is_waiting(job) or _has_ended(job))]
     title = f"Jobs of {address.user}" if address.user else "Jobs"
     # One user's page, or that of the failed jobs, is where a folded row leads.
     is_folded = not address.user and address.show != "failed"
@@ -60,4 +61,8 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
 
 
 def _has_ended(job: ClusterJob) -> bool:
-    return job.get("phase") == "ended"
+    return job.get("phase") == Phase.ENDED or job.get("last_state") in UNSUCCESSFUL_JOB_STATES
+
+
+def _is_waiting(job: ClusterJob) -> bool:
+    return last_known_state(job) == JobState.QUEUED

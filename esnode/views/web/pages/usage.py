@@ -16,11 +16,15 @@ from esnode.views.text.usage import (
     usage_notes,
     usage_warnings,
 )
+from esnode.views.web.address import link
 from esnode.views.web.scene import Scene
 from esnode.views.web.trends import Trends
 
 _GROUPINGS = ("user", "account", "job")
+_JOB_KINDS = ("esnode", "slurm", "kubernetes")
 _ROWS_MAX = 50
+_HEADINGS = {"UNUSED H": "Unused", "CHARGE": "charge"}
+"""The columns that the notes explain, by their names in `esnode report`."""
 _NOT_HELD = ("idle", "unobserved")
 """The kinds of row that count GPU time without a job. They are listed last."""
 
@@ -30,6 +34,9 @@ class UsageRow(NamedTuple):
 
     name: str
     user: str
+    short_id: str
+    href: str
+    """The page of the job, or of the user's jobs; empty for any other row."""
     cells: Mapping[str, str]
     """By the CLI's column name."""
     figures: ReportRow
@@ -61,11 +68,11 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "total": report["total"] if report else None,
         "total_cells": figure_cells(report["total"]) if report else {},
         "job_hours": _job_hours(scene.document_of("job", REPORT)),
-        "by_user": _table(report),
-        "by_account": _table(scene.document_of("account", REPORT)),
-        "by_job": _table(scene.document_of("job", REPORT)),
+        "by_user": _table(scene, report),
+        "by_account": _table(scene, scene.document_of("account", REPORT)),
+        "by_job": _table(scene, scene.document_of("job", REPORT)),
         "warnings": list(dict.fromkeys(warnings))[:_ROWS_MAX],
-        "notes": list(usage_notes(report)) if report else [],
+        "notes": list(usage_notes(report, _HEADINGS)) if report else [],
     }
 
 
@@ -76,15 +83,23 @@ def _job_hours(report: UsageReport | None) -> float | None:
     return sum(row["gpu_hours"] for row in report["rows"] if row["kind"] not in FREE_KINDS)
 
 
-def _table(report: UsageReport | None) -> UsageTable:
+def _table(scene: Scene, report: UsageReport | None) -> UsageTable:
     def rank(row: ReportRow) -> tuple[bool, float, float]:
         return row["kind"] in _NOT_HELD, -(row.get("unused_gpu_hours") or 0.0), -row["gpu_hours"]
 
     rows = sorted(report["rows"] if report else (), key=rank)
     shown = []
     for row in rows[:_ROWS_MAX]:
-        name, _, _, user = row_labels(row)
-        shown.append(UsageRow(name, user, figure_cells(row), row))
+        name, _, short_id, user = row_labels(row)
+        shown.append(UsageRow(name, user, short_id, _href(scene, row), figure_cells(row), row))
     highest = max((row.figures["gpu_hours"] for row in shown), default=0.0)
     has_charge = any(row.figures.get("charge") is not None for row in shown)
     return UsageTable(shown, len(rows) - len(shown), highest, has_charge)
+
+
+def _href(scene: Scene, row: ReportRow) -> str:
+    if row["kind"] == "user" and row["user"]:
+        return link(view="jobs", user=row["user"])
+    if row["kind"] in _JOB_KINDS and row["id"]:
+        return scene.job_link_on(row["id"], next(iter(row["nodes"]), ""))
+    return ""

@@ -72,6 +72,9 @@ class Browser:
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self._devtools("Emulation.setEmulatedMedia", features=features)
 
+    def emulate_zone(self, name: str) -> None:
+        self._devtools("Emulation.setTimezoneOverride", timezoneId=name)
+
     def errors(self) -> list[str]:
         """The console's warnings and errors since the last call, with policy violations."""
         entries = self._post("se/log", type="browser")

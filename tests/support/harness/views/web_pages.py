@@ -34,11 +34,13 @@ class Pages:
         status = 404 if "error" in document else 200
         await Response(json.dumps(document), status)(scope, receive, send)
 
-    async def get(self, query: str = "") -> Response:
-        return await self._view.respond(Request({"headers": [], "query_string": query.encode()}))
+    async def get(self, query: str = "", cookie: str = "") -> Response:
+        headers = [(b"cookie", cookie.encode())]
+        request = Request({"headers": headers, "query_string": query.encode()})
+        return await self._view.respond(request)
 
-    async def html(self, query: str = "") -> str:
-        return (await self.get(query)).body.decode()
+    async def html(self, query: str = "", cookie: str = "") -> str:
+        return (await self.get(query, cookie)).body.decode()
 
 
 def visible_text(markup: str) -> str:

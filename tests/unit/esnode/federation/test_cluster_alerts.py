@@ -106,10 +106,10 @@ def test_nodes_with_the_same_alert_share_a_line_and_a_next_step():
         "SEVERITY  WHERE      AGE  ALERT",
         "warning   n2,n3      60s  The power brake slows a GPU",
         "                          Next: Check the power supplies and feeds of n2. Repeat for n3.",
-        f"{'':26}To ignore a false or accepted fault, use the line that `esnode status` prints "
-        "on n2.",
         "info      rack r01   60s  An emergency throttle lowers the caps after an overload",
         f"{'':26}Next: Wait: it eases a minute after the rack is back under budget.",
+        "",
+        "To ignore a false or accepted fault, use the line that `esnode status` prints on n[2-3].",
         "",
         "1 warning, 1 info",
     ]

@@ -13,3 +13,12 @@ def test_only_one_users_jobs_of_one_name_and_state_are_folded():
     ]
 
     assert fold_sweeps(jobs) == (jobs[:5] + jobs[-4:], {"4": 99})
+
+
+def test_names_that_differ_in_a_word_are_no_sweep():
+    names = [f"llama3-{task}" for task in ("eval", "finetune", "export", "serve")]
+    names += [f"lr-{rate}" for rate in ("0.1", "0.03", "1e-3", "1")]
+    waiting = {"user": "ada", "gpu_count": 1, "phase": "queued", "state": "queued"}
+    jobs = [waiting | {"id": name, "name": name} for name in names]
+
+    assert fold_sweeps(jobs) == (jobs[:5], {"lr-0.1": 3})

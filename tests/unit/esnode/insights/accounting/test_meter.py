@@ -12,8 +12,8 @@ from esnode.jobs.placement.rules.curves import replay_curve
 from esnode.model.readings.gpu import GpuProcess
 from esnode.model.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
 from esnode.model.readings.snapshot import GpuJob
-from tests.support.builders import gpu_machines
-from tests.support.harness.control.usage import GPU, HOUR, UsageNode, pod, slurm
+from tests.support.builders import gpu_machines, job_backups
+from tests.support.harness.control.usage import GPU, HOUR, START, UsageNode, pod, slurm
 
 
 class Bench(UsageNode):
@@ -114,6 +114,22 @@ def test_gap_between_idle_readings_is_idle_only_if_the_energy_fits(watts, charge
     bench.step(600, watts)
     bench.run(1, 70)
     assert bench.of(charged).joules == pytest.approx(600 * watts + 70)
+
+
+@pytest.mark.parametrize(("gpus", "held_seconds"), [((GPU,), 4000), (("GPU-other",), 0)])
+def test_job_that_exited_during_a_gap_is_charged_its_time_but_no_guessed_energy(gpus, held_seconds):
+    times = {"started_unix_seconds": START + 10, "exited_unix_seconds": START + 4010}
+    job = job_backups.stopped(gpus=gpus, **times)
+    bench = Bench(known_jobs=lambda: [job])
+    bench.configured = Rates(None, "USD", None, 3.6)
+    bench.step(7199, 400)
+    bench.run(1, 70)
+
+    usage = bench.of(job.id)
+    assert (usage.gpu_seconds, usage.charge) == pytest.approx((held_seconds, held_seconds / 1000))
+    assert usage.metered_seconds == 0
+    assert bench.of("unobserved").gpu_seconds == pytest.approx(7200 - held_seconds)
+    assert bench.of().metered_seconds == pytest.approx(7200)
 
 
 def test_gap_without_a_counter_has_unknown_energy():
