@@ -321,6 +321,7 @@ def job_of_a_dead_node(row):
     row.wait(10)
     row.sign("n1", "cluster undrain n[1-3]")
     row.wait(15)
+    states = {name: listed_job(row, name)["state"] for name in ("far", "pinned")}
     row.life.servers.pop("n4").power_off()
     row.wait(15)
     on_dead_node = [name for name in ("far", "pinned") if listed_job(row, name)["state"] == "held"]
@@ -328,7 +329,7 @@ def job_of_a_dead_node(row):
     for name, backup in (("far", "a peer has its spec"), ("pinned", "unprotected")):
         shown = row.run("n3", f"job show {name}")
         assert shown.exit_code == 3
-        assert re.search(rf"last known: running, \d+ s ago.* backup: {backup}", words(shown))
+        assert re.search(rf"known: {states[name]}, \d+ s ago.* backup: {backup}", words(shown))
 
     row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
     row.wait(5)

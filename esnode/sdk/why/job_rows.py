@@ -67,7 +67,7 @@ def read_job_rows(endpoint: AgentEndpoint, subject: Subject) -> JobRows:
     try:
         listing = fetch_cluster_jobs(
             endpoint,
-            is_all=subject.has_ended,
+            is_all=subject.may_have_ended,
             timeout_seconds=LISTING_SECONDS,
             may_be_standalone=True,
             job_id=subject.job_ids[0] if len(subject.job_ids) == 1 else "",

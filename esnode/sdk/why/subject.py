@@ -36,8 +36,10 @@ class Subject:
     """This node's jobs that have the same name, but belong to other users."""
 
     @property
-    def has_ended(self) -> bool:
-        """Whether one of the subject's jobs has ended."""
+    def may_have_ended(self) -> bool:
+        """Whether one of the subject's jobs has ended, or is known only from its backup."""
+        if not self.jobs:
+            return bool(self.job_ids)
         return any(job.owner.record["phase"] == Phase.ENDED for job in self.jobs)
 
     @property
