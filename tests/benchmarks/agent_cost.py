@@ -1,18 +1,16 @@
-"""`python -m tests.benchmarks.agent_cost [monitoring] [rack] [row] [commands] [--seconds 120]`.
+"""`python -m tests.benchmarks.agent_cost [monitoring] [rack] [row] [--seconds 120]`.
 
-Compares the agent with 0.7.0, node_exporter and nvitop, side by side. Everything reads eight idle
-H100s from the stand-in NVML library, with default settings, and is scraped every 5 s with gzip.
-The agent in a row has simulated GPUs, among 399 stand-in members.
+Compares the agent with 0.7.0, node_exporter and nvitop-exporter, side by side. Everything reads
+eight idle H100s from the stand-in NVML library, with default settings, and is scraped every 5 s
+with gzip. The agent in a row has simulated GPUs, among 399 stand-in members.
 """
 
 import argparse
-import resource
-import subprocess
 import tempfile
 import time
 from contextlib import ExitStack
 from pathlib import Path
-from statistics import fmean, median
+from statistics import fmean
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -24,13 +22,10 @@ from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agent.agents import (
     REPOSITORY,
     ask,
-    clean_environment,
-    esnode_command,
     running_agent,
 )
 from tests.support.harness.power.nvml_racks import SteadyRack
 from tests.support.harness.third_party.peer_processes import (
-    find_program,
     node_exporter,
     nvitop_exporter,
 )
@@ -39,7 +34,6 @@ SCRAPE_SECONDS = 5
 WARM_UP_SECONDS = 70
 """The wait before a measurement. An agent reads more often for a minute after a change."""
 RACK_NODES = ("gpu-01", "gpu-02", "gpu-03", "gpu-04")
-COMMAND_RUNS = 11
 
 
 class Server(NamedTuple):
@@ -153,33 +147,9 @@ def start_rows(stack, checkouts):
     return groups
 
 
-def command_seconds(command, environment, folder):
-    before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-    done = subprocess.run(command, env=environment, cwd=folder, capture_output=True, check=False)
-    assert done.returncode in (0, 1), (command, done.stderr)
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
-
-
-def compare_commands(folder, stack, checkouts):
-    runs = {}
-    for name, checkout in checkouts.items():
-        agent, library = start_agent(folder, stack, f"commands-{name}", checkout)
-        environment = clean_environment(
-            folder, PYTHONPATH=str(checkout), ESNODE_STATE_DIR=str(agent.state_dir)
-        )
-        for command in ("status", "gpus", "jobs"):
-            runs[f"{command}, {name}"] = esnode_command(command), environment
-        runs[f"prolog, {name}"] = ["sh", checkout / "deploy/slurm/prolog.sh"], environment
-    runs["nvitop -1"] = [find_program("nvitop"), "-1"], environment | library.environment
-    rounds = [[command_seconds(*run, folder) for run in runs.values()] for _ in range(COMMAND_RUNS)]
-    medians = dict(zip(runs, map(median, zip(*rounds, strict=True)), strict=True))
-    for name, seconds in medians.items():
-        print(f"{name}: {1000 * seconds:.0f} ms, {seconds / medians['nvitop -1']:.2f} times nvitop")
-
-
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.agent_cost")
-    parser.add_argument("parts", nargs="*", default=["monitoring", "rack", "row", "commands"])
+    parser.add_argument("parts", nargs="*", default=["monitoring", "rack", "row"])
     parser.add_argument("--seconds", type=float, default=120)
     options = parser.parse_args()
     # The release is not in the agents' working directory, from which all of them would import it.
@@ -212,9 +182,6 @@ def main():
             )
         if new := costs.get("row, new"):
             print_ratio("CPU in a row / 0.7.0", new.core_ratio, costs["row, old"].core_ratio, 1)
-        if "commands" in options.parts:
-            with ExitStack() as stack:
-                compare_commands(folder, stack, checkouts)
 
 
 if __name__ == "__main__":
