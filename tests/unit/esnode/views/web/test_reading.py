@@ -2,10 +2,11 @@
 
 import pytest
 
+from cluster.status.conditions import Condition
 from esnode.cli.cluster.alerts import render
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
-from esnode.model.readings.ignoring.entries import setting_line
+from esnode.model.readings.ignoring.entries import IgnoredConditions, setting_line
 from esnode.sdk.alerts import make_alert
 from esnode.views.text.alerts import alert_text
 from esnode.views.text.cluster_text import plain
@@ -99,3 +100,16 @@ def test_way_to_ignore_alerts_is_said_once_with_all_entries_of_a_node():
     assert text.count("To ignore") == 1
     assert 'On n1:\n  ignore_conditions = ["swap", "power_brake", "disk_busy"]\n' in text
     assert 'On n2:\n  ignore_conditions = ["swap", "disk_busy"]\n' in text
+
+
+async def test_page_says_once_how_to_ignore_its_alerts():
+    served = documents()
+    del served["/v1/cluster"]
+    conditions = (Condition.of("power_brake"), Condition.of("disk_busy"))
+    served["/status"]["conditions"] = [
+        IgnoredConditions().applied_to(condition).describe() for condition in conditions
+    ]
+
+    text = visible_text(await pages_of(served).html())
+
+    assert (text.count("To ignore"), text.count("ignore_conditions =")) == (1, 1)
