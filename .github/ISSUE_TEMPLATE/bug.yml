@@ -29,4 +29,4 @@ body:
       description: >-
         For a problem with caps, meters or speed, attach the report of
         `sudo esnode power calibrate --self-test --report self-test.json`. The test changes GPU limits
-        for about ten minutes, so drain the node first. See docs/operating/calibration.md.
+        for about ten minutes, so drain the node first. See docs/power/calibration.md.

@@ -23,4 +23,4 @@ body:
       label: Self-test report
       description: >-
         Attach the report of `sudo esnode power calibrate --self-test --report self-test.json`.
-        The test changes GPU limits, so drain the node first. See docs/operating/calibration.md.
+        The test changes GPU limits, so drain the node first. See docs/power/calibration.md.

@@ -80,7 +80,7 @@ def _canvas(height_inches: float) -> tuple[Figure, Axes]:
 
 
 def _budget_picture() -> Figure:
-    """Draw the example of `operating/power.md` to scale."""
+    """Draw the example of `power/how-it-works.md` to scale."""
     budget, floor = 5000, 1310
     margin = budget * MARGIN_PPM_DEFAULT // MILLION
     shared = budget - margin - 3 * floor

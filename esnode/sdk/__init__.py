@@ -4,7 +4,7 @@
         operator = Operator(agent)
         operator.apply(operator.plan_budget("r01", 48_000))
 
-The names in `__all__` are the whole interface; see docs/operating/python.md.
+The names in `__all__` are the whole interface; see docs/cluster/python.md.
 """
 
 import importlib

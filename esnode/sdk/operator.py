@@ -233,7 +233,7 @@ class Operator:
         """Plan the changes that make every budget match a site file. It lowers before it raises.
 
         Args:
-            file: TOML, YAML or JSON; see docs/operating/site-file.md.
+            file: TOML, YAML or JSON; see docs/power/site-file.md.
             undo_cuts: also raise a budget that another command has lowered.
             prune: remove the domains above racks that the file lacks.
         """

@@ -72,7 +72,7 @@ def add_meter_argument(parser: argparse.ArgumentParser) -> None:
         default=IDEAL,
         metavar="SPEC",
         help="the sensors' defects, such as realistic or period=10,mean=10,lag=2,noise=0.17; "
-        "also step, gpu-mean, flicker and fans (docs/reference/simulated-hardware.md)",
+        "also step, gpu-mean, flicker and fans (docs/cluster/simulated.md)",
     )
 
 

@@ -79,7 +79,7 @@ def test_every_option_of_the_program_and_of_the_agent_is_documented() -> None:
 
 
 def test_documented_maximum_score_equals_number_of_degradation_kinds() -> None:
-    page = (ROOT / "docs" / "reference" / "exporter-differences.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "monitoring" / "other-exporters.md").read_text(encoding="utf-8")
 
     assert f"the number of kinds of degradation, 0-{len(KINDS)} |" in page
 

@@ -1,6 +1,6 @@
 """Power sensors with the defects of real ones: late, averaged, noisy and coarse. No I/O.
 
-`docs/reference/simulated-hardware.md` gives the source of each figure.
+`docs/cluster/simulated.md` gives the source of each figure.
 """
 
 import math

@@ -68,7 +68,7 @@ def _find_keys(cluster_name: str | None) -> Path:
             "root), or pass --operator-dir. With the keys on a laptop, add `--socket ssh://NODE`. "
             "If that machine is lost, use the one that has a copy of the keys, or restore them "
             "from its disk. Without any copy, create a new cluster: see "
-            "docs/reference/membership.md#lost-keys"
+            "docs/cluster/membership.md#lost-keys"
         )
     if len(folders) > 1:
         names = ", ".join(path.name for path in folders)

@@ -129,7 +129,7 @@ def test_no_panel_counts_anything_twice(scrape, tmp_path):
 
 
 def test_no_rule_or_hardware_expression_of_the_manual_fires(scrape, tmp_path):
-    page = (REPOSITORY / "docs/reference/alert-rules.md").read_text()
+    page = (REPOSITORY / "docs/monitoring/alerts.md").read_text()
     examples = re.findall(r"(?m)^\| [^|]+ \| `([^`]*esnode_[^`]*)` \|$", page)
     # These describe the machine that runs the test, or the collectors whose files the tree lacks.
     of_this_machine = re.compile(r"clock_|systemd|agent_collector|_source|resource_low")

@@ -374,7 +374,7 @@ def test_the_charts_values_become_valid_settings(server):
 
 @pytest.mark.slow
 def test_manuals_training_job_gives_its_pod_the_uid_of_the_job(cluster):
-    page = (REPOSITORY / "docs/operating/kubernetes.md").read_text(encoding="utf-8")
+    page = (REPOSITORY / "docs/cluster/kubernetes.md").read_text(encoding="utf-8")
     (manifest,) = re.findall(r"```yaml\n(apiVersion: batch/v1\n.*?)```", page, re.DOTALL)
 
     cluster.kubectl("apply", "--warnings-as-errors", "-f", "-", stdin=manifest)

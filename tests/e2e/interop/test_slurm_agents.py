@@ -456,7 +456,7 @@ def test_a_drain_in_observe_mode_names_the_command_that_finishes_it(slurm, tmp_p
 def test_manuals_first_job_is_reported_by_account(slurm, tmp_path, capfd):
     write_program(tmp_path, "esnode simulated load all 1 --pid $$; exec sleep 600", "train.sh")
     prelude = f"set -e; export SLURM_CONF={slurm.config} ESNODE_STATE_DIR={tmp_path}/s1-state\n"
-    script = prelude + bash_blocks("operating/slurm.md")[0]
+    script = prelude + bash_blocks("jobs/slurm.md")[0]
     with lone_agent(slurm, tmp_path):
         assert run_script(script, tmp_path, timeout_seconds=180) == 0
 

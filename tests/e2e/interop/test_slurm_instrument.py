@@ -51,7 +51,7 @@ class BatchJob:
         self._slurm = slurm
         self._folder = folder
         self.log = Attempt(folder / "log", tuple(f"step {step}" for step in steps))
-        (script,) = (text for text in bash_blocks("operating/slurm.md") if MANUAL_COMMAND in text)
+        (script,) = (text for text in bash_blocks("jobs/slurm.md") if MANUAL_COMMAND in text)
         variables = {"PATH": SEARCH_PATH, **(variables or {}), **self.log.variables}
         variables["PATH"] += f":{Path(sys.executable).parent}"
         variables |= {"HOME": folder, "TMPDIR": folder, "PYTHONPATH": PROGRAMS}

@@ -1,5 +1,5 @@
 """`cluster freeze` fixes the GPU limits of a rack of real agents, which are then stopped as
-docs/operating/maintenance.md describes.
+docs/cluster/maintenance.md describes.
 """
 
 from contextlib import ExitStack

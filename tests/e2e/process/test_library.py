@@ -141,7 +141,7 @@ def test_demand_response_example_keeps_one_limit_for_an_event(rack, operator):
 @needs_sshd
 @pytest.mark.peers
 def test_first_script_of_the_manual_limits_the_rack_over_ssh(rack, operator, tmp_path):
-    page = (REPOSITORY / "docs/operating/python.md").read_text()
+    page = (REPOSITORY / "docs/cluster/python.md").read_text()
     watts = lower_watts(operator, 0.85)
     script = re.search(r"```python\n(.*?)```", page, re.DOTALL)[1]
     script = script.replace("ssh://gpu-01", "ssh://node").replace("12_000", str(watts))

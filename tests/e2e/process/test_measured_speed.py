@@ -103,7 +103,7 @@ def run_energy_example(stack, folder, window):
     (folder / "sweep.csv").write_text(SWEEP_HEADER + rows)
     esnode(agent, "simulated", "replay", 0, folder / "sweep.csv")
     shutil.copy(PACED_LOOP, folder / "train.py")
-    (example,) = bash_blocks("operating/efficiency.md")
+    (example,) = bash_blocks("jobs/speed.md")
     assert "max_slowdown: 5%" in example
     script = f"""
         cd {folder}

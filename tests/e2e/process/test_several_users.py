@@ -21,7 +21,7 @@ pytestmark = [
 
 ADMIN, OTHER = "first-user", "second-user"
 HARDWARE = "simulated:rtx4090x2"
-JOBS_PAGE = (REPOSITORY / "docs/operating/jobs.md").read_text(encoding="utf-8")
+JOBS_PAGE = (REPOSITORY / "docs/jobs/running.md").read_text(encoding="utf-8")
 TRAINING = """import getpass, os, time
 print("trained by", getpass.getuser(), "with", os.environ.get("DATA_ID"))
 while os.path.exists("hold"):

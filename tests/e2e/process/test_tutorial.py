@@ -129,7 +129,7 @@ def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, ca
     page = (REPOSITORY / "docs/tutorial.md").read_text(encoding="utf-8")
     assert [pattern for _, _, pattern in TUTORIAL if not re.search(pattern, page)] == []
     *steps, clean_up = bash_blocks("tutorial.md")
-    migration = with_retries(bash_blocks("operating/job-migration.md"), MIGRATION)
+    migration = with_retries(bash_blocks("jobs/migration.md"), MIGRATION)
     script = "\n".join((PRELUDE, *with_retries(steps, TUTORIAL), *migration, clean_up))
 
     code = run_script(script, tmp_path, timeout_seconds=900)

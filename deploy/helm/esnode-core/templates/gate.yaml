@@ -84,7 +84,7 @@ spec:
   {{- include "esnode.gpuPods" $gate | indent 2 }}
   validations:
     - expression: "false"
-      message: a GPU pod needs the init container esnode-gate, which waits for the node's power cap; see docs/operating/kubernetes.md
+      message: a GPU pod needs the init container esnode-gate, which waits for the node's power cap; see docs/cluster/kubernetes.md
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -11,12 +11,12 @@ from pathlib import Path
 from tests.support.harness.agent.agents import REPOSITORY, clean_environment, slowness
 
 
-def read_pages(*pages: str) -> str:
-    return "".join((REPOSITORY / "docs" / page).read_text(encoding="utf-8") for page in pages)
+def manual_page(page: str) -> str:
+    return (REPOSITORY / "docs" / page).read_text(encoding="utf-8")
 
 
 def bash_blocks(page: str) -> list[str]:
-    text = read_pages(page)
+    text = manual_page(page)
     return re.findall(r"^```bash\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 

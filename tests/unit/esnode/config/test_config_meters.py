@@ -11,9 +11,9 @@ import pytest
 from esnode.config import ConfigError, load
 from esnode.config.meters import parse_meters
 from tests.support.builders.meters import config_text, table
-from tests.support.harness.views.manual import read_pages
+from tests.support.harness.views.manual import manual_page
 
-MANUAL = read_pages("operating/meters.md", "reference/meter-protocols.md")
+MANUAL = manual_page("power/meters.md")
 EXAMPLES = tomllib.loads("".join(re.findall(r"```toml\n(.*?)```", MANUAL, re.S)))["drivers"]
 SNMP = table("snmp", 1, preset="apc", community="hunter2")
 

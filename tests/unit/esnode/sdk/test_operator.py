@@ -31,7 +31,7 @@ from tests.support.harness.power.power_machines import (
     operators_machine,
     rack_agent,
 )
-from tests.support.harness.views.manual import read_pages
+from tests.support.harness.views.manual import manual_page
 
 SHORT = {"timeout_seconds": 0.01, "poll_seconds": 0.01}
 LIMIT = {"duration_seconds": 60, "reason": "test"}
@@ -329,7 +329,7 @@ def test_error_in_the_with_block_is_not_translated(server):
 
 
 def test_every_exported_name_and_method_is_in_the_manual():
-    page = read_pages("operating/python.md", "reference/python-api.md")
+    page = manual_page("cluster/python.md")
     exported = [getattr(sdk, name) for name in sdk.__all__]
     methods = [name for one in (Agent, Operator) for name in vars(one) if name[0] != "_"]
 

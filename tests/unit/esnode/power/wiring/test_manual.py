@@ -10,9 +10,9 @@ import pytest
 from esnode.power.site.file import parse_site
 from esnode.power.unmet.kinds import TRAITS, Effect
 from tests.support.harness.agent.agents import REPOSITORY
-from tests.support.harness.views.manual import read_pages
+from tests.support.harness.views.manual import manual_page
 
-PAGE = read_pages("operating/site-file.md", "reference/wiring.md")
+PAGE = manual_page("power/site-file.md")
 SITE_FILES = [text for text in re.findall(r"(?s)```toml\n(.*?)```", PAGE) if "[racks." in text]
 
 
