@@ -4,9 +4,10 @@ The *truth* is what a simulated GPU really does, as opposed to what its sensors 
 """
 
 from collections.abc import Sequence
-from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
+
+import msgspec
 
 from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.codec import HistoryLine, describe_event
@@ -96,7 +97,7 @@ def show_document(machine: Machine, path: Path) -> dict[str, object]:
         "boot_id": boot_id(machine),
         "boot_seconds": machine.boot_seconds,
         "keeps_limits": machine.keeps_limits,
-        **asdict(truth),
+        **msgspec.to_builtins(truth),
     }
 
 
