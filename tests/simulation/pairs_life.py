@@ -7,7 +7,7 @@ unless `@n1` or `@all` follows, and end together. `step=60@n1` sets a parameter,
 `pause=270` delays the next disturbance by that many seconds more. The modes are:
 
 - `strict` and `peak`: two servers of four H100s, under a budget in watts.
-- `wired`: four servers of six H100s in the README's rack. The currents of all breakers are judged
+- `wired`: four servers of six H100s in the tutorial's rack. The currents of all breakers are judged
   too, as if one PDU had failed.
 
 The result is one line of JSON. The draw is sampled once a second, so a shorter overload can be

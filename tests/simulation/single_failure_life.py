@@ -50,7 +50,7 @@ VOLTS = 208
 AMPERES_PER_NODE = 25
 """The breaker's rating per node, which allows fixed GPU limits of about 500 W.
 
-The README's rack has 30 A.
+The tutorial's rack has 30 A.
 """
 VICTIM = "n2"
 _WARM_SECONDS = 45

@@ -10,6 +10,7 @@ from tests.support.builders.package_config import CONFIG
 from tests.support.harness.agent.agents import REPOSITORY, clean_environment
 from tests.support.harness.machines.systemd_hosts import run, systemd_hosts
 from tests.support.harness.third_party.prometheus_server import backfill, prometheus_in
+from tests.support.harness.views.manual import tutorial_site_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -68,7 +69,7 @@ def test_two_nodes_form_a_capped_cluster_and_run_a_job(packages, tmp_path):
         first.run(init)
         second.run(join.replace("TOKEN", first.run(f"{invite} 2>/dev/null")))
         first.wait_for("test $(esnode gpus | grep -c '^n[12]') = 4")
-        site = re.search(r"(?s)```toml\n(.*?)```", README)[1].replace("gpu-[01-04]", "n[1-2]")
+        site = tutorial_site_file().replace("gpu-[01-04]", "n[1-2]")
         first.run("cat > site.toml", input=site)
         first.run(f"{budget} --yes; esnode power gate")
         submitted = first.run(f"cd /; runuser -u alice -- {submit}")

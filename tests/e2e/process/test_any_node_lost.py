@@ -15,6 +15,7 @@ from tests.support.harness.agent.forked_commands import forked_commands
 from tests.support.harness.jobs.migration_racks import MovingRack
 from tests.support.harness.power.power_racks import NAMES
 from tests.support.harness.programs import write_program
+from tests.support.harness.views.manual import tutorial_site_file
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 README = (REPOSITORY / "README.md").read_text(encoding="utf-8")
@@ -58,7 +59,7 @@ def test_budget_is_cut_jobs_are_recovered_and_a_node_is_added(rack, lost):
     rack.shell(readme_command("tar "))
     *words, name = shlex.split(readme_command("esnode power site apply"))[1:]
     site_file = rack.folder / name
-    site_file.write_text(re.search(r"(?s)```toml\n(.*?)```", README)[1])
+    site_file.write_text(tutorial_site_file())
     rack.run(*words, str(site_file), "--yes")
     rack.run("power", "gate", on=lost)
     job = rack.submit(lost, "idempotent: true\n")

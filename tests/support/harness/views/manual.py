@@ -20,6 +20,11 @@ def bash_blocks(page: str) -> list[str]:
     return re.findall(r"^```bash\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 
+def tutorial_site_file() -> str:
+    """Return the site file that the README's commands apply."""
+    return re.search(r"(?s)```toml\n(.*?)```", manual_page("tutorial.md"))[1]
+
+
 def run_script(script: str, folder: Path, *, timeout_seconds: float) -> int:
     """Return the script's exit code, and end the agents that it leaves behind.
 
