@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from cluster.base.structs import replace
 from cluster.status.conditions import Condition
 
-_NAMED_GPU = re.compile(r"\b(?:GPU|gpu) (GPU-[\w-]+)|(?<!\S)(GPU-[\w-]+)(?=: )")
-"""Matches a UUID that names a GPU in a sentence. One in a suggested command must stay."""
+_NAMED_GPU = re.compile(r"(?:\b(?:GPU|gpu) |^|(?<=, )|(?<!\S)(?=GPU-[\w-]+: ))(GPU-[\w-]+)")
+"""Matches a UUID that names a GPU in a sentence or a list. One in a suggested command must stay."""
 
 
 def with_indices(text: str, names: Mapping[str, str]) -> str:
     """Replace ``GPU <uuid>`` with ``GPU <index>``. `names` has the indices by UUID."""
 
     def named(match: re.Match[str]) -> str:
-        name = names.get(match[1] or match[2])
+        name = names.get(match[1])
         return f"GPU {name}" if name else match[0]
 
     return _NAMED_GPU.sub(named, text)

@@ -19,17 +19,26 @@ from tests.support.harness.views.web_pages import visible_text
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-ASKED, FAULTY = NAMES[:2]
-WIRING = ("--breaker=60A", "--volts=208", "--phases=3", "--banks=6x20A", "--cords=6")
+ASKED, FAULTY, OTHER = NAMES
+IGNORE_HEAT = 'ignore_conditions = ["overheating:1", "thermal_slowdown:1", "gpu_throttle:1"]'
+SITE_FILE = f"""
+[racks.r02]
+breaker = {{ amps = 20, volts = 208, phases = 3 }}
+pdus = 2
+banks = {{ count = 6, amps = 15, phases = "L1-L2, L2-L3, L3-L1" }}
+cords = "1+1"
+plugs.{FAULTY} = "a.1, b.1"
+plugs.{OTHER} = "a.2, b.2"
+"""
 
 
 @needs_chromium
 @forked_commands()
 def test_pages_follow_a_wired_rack_through_heat_a_lost_gpu_and_its_budgets_removal(tmp_path):
     with ExitStack() as stack:
-        rack = PowerRack(tmp_path, stack, (ASKED, FAULTY), (*QUIET_HOST, "--jobs-from-peers=all"))
+        rack = PowerRack(tmp_path, stack, NAMES, (*QUIET_HOST, "--jobs-from-peers=all"))
         stack.callback(lambda: [end_jobs(rack.state_dir(name)) for name in rack.names])
-        rack.form({FAULTY: "r02"})
+        rack.form({FAULTY: "r02", OTHER: "r02"})
         agent = rack.agents[ASKED]
         browser = stack.enter_context(running_browser(tmp_path / "browser"))
         browser.emulate(width=1280, height=600)
@@ -48,7 +57,8 @@ def test_pages_follow_a_wired_rack_through_heat_a_lost_gpu_and_its_budgets_remov
         def simulate(*words):
             rack.run("simulated", *words, on=FAULTY)
 
-        rack.run("power", "budget", "set", "r02", *WIRING, "--yes")
+        (tmp_path / "site.toml").write_text(SITE_FILE)
+        rack.run("power", "site", "apply", str(tmp_path / "site.toml"), "--yes")
         shows("/?rack=r02", r"Phases and banks.* bank:r02\S+ .*Enforced.* phase:r02\S+ .*Enforced")
         rack.run("job", "submit", "--gpus=2", "--name=train", "-w", FAULTY, "--", "sleep", "3600")
         shows("/?view=jobs", "train.* Running")
@@ -57,23 +67,23 @@ def test_pages_follow_a_wired_rack_through_heat_a_lost_gpu_and_its_budgets_remov
         shows("/", r"Slowest job ~\d+% slower train .*throttled by heat")
         shows(f"/?node={FAULTY}", "1 of 2 GPUs are healthy; 1 overheating")
         look_at("/", "hot-overview")
-        follow_advice(rack.agents[FAULTY], rack.run("status", on=FAULTY, code=1))
+        follow_advice(rack.agents[FAULTY], IGNORE_HEAT)
         shows("/", r"Ignored \(\w+:GPU-[\w-]{36}\): GPU 1 is overheating")
         shows("/?view=gpus", "Ignored: ")
         simulate("heat", "1", "--cooling-ratio", "1")
         shows("/?view=events", "GPU 1 has cooled")
 
         simulate("fault", "0", "lost")
-        shows("/?view=jobs", "GPU 0 does not answer")
+        shows(f"/?node={FAULTY}", "GPU 0 does not answer")
         assert "GPU 0 does not answer" in rack.run("jobs")
         look_at(f"/?node={FAULTY}", "lost-gpu")
         simulate("fault", "0", "clear")
         shows("/?view=events", "GPU 0 answers again")
         events = agent.get("/v1/cluster/timeline").json()["events"]
-        assert not [event["reason"] for event in events if "GPU GPU-" in event["reason"]]
+        assert not [event["reason"] for event in events if "GPU-" in event["reason"]]
 
         shows("/?rack=r01", r"Any 60 s without a budget ~?[\d.]+ k?W")
-        shows("/?rack=r02", r"phase:r02\S+ ?Budget, against any 60 s")
+        shows("/?rack=r02", r"bank:r02\S+ ?Budget, against any 60 s")
         caps = agent.get(f"/v1/history/minutes?node={FAULTY}&metric=esnode_node_confirmed*").json()
         assert caps["series"]
         look_at("/?rack=r02&period=7d", "wired-rack")

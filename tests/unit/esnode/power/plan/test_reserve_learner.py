@@ -282,3 +282,17 @@ def test_load_that_keeps_returning_is_never_withdrawn_again():
         server.run(300)
 
     assert min(reserves[1:]) > 2100
+
+
+def test_draw_is_marked_while_the_fit_is_far_from_the_meter_after_a_gpus_return():
+    server = MeteredServer()
+    server.run(200)
+    assert not server.draw.is_adjusted
+
+    server.lost = ("gpu3",)
+    server.run(40)
+    server.lost = ()
+    server.run(15)
+
+    assert server.draw.is_adjusted
+    assert not server.draw.is_estimated  # power control still trusts the meter

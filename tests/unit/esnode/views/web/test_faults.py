@@ -73,6 +73,7 @@ def test_events_and_alerts_name_a_gpu_by_its_index_except_in_commands():
     alert = make_alert("warning", "gpu-ecc", "n1", "r01", UUID, condition.message, None)
 
     assert event["reason"] == f"GPU 1: reset it with `nvidia-smi -r -i {UUID}`"
+    assert events.add("job", "train", reason=f"{UUID}, {UUID}")["reason"] == "GPU 1, GPU 1"
     assert alert_text(alert) == "GPU 1: 2 errors"
 
 
