@@ -4,7 +4,8 @@
 """
 
 import re
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pytest
 
@@ -21,33 +22,57 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 ASKED, FAULTY, OTHER = NAMES
 IGNORE_HEAT = 'ignore_conditions = ["overheating:1", "thermal_slowdown:1", "gpu_throttle:1"]'
-SITE_FILE = f"""
-[racks.r02]
-breaker = {{ amps = 20, volts = 208, phases = 3 }}
-pdus = 2
-banks = {{ count = 6, amps = 15, phases = "L1-L2, L2-L3, L3-L1" }}
-cords = "1+1"
-plugs.{FAULTY} = "a.1, b.1"
-plugs.{OTHER} = "a.2, b.2"
-"""
+
+
+@contextmanager
+def wired_rack(folder, breaker_amperes):
+    """The two nodes of r02 are on different banks and phases, and `ASKED` is in r01."""
+    site_file = folder / "site.toml"
+    site_file.write_text(
+        f"""
+        [racks.r02]
+        breaker = {{ amps = {breaker_amperes}, volts = 208, phases = 3 }}
+        pdus = 2
+        banks = {{ count = 6, amps = 15, phases = "L1-L2, L2-L3, L3-L1" }}
+        cords = "1+1"
+        plugs.{FAULTY} = "a.1, b.1"
+        plugs.{OTHER} = "a.2, b.2"
+        """
+    )
+    with ExitStack() as stack:
+        rack = PowerRack(folder, stack, NAMES, (*QUIET_HOST, "--jobs-from-peers=all"))
+        stack.callback(lambda: [end_jobs(rack.state_dir(name)) for name in rack.names])
+        rack.form({FAULTY: "r02", OTHER: "r02"})
+        rack.run("power", "site", "apply", str(site_file), "--yes")
+        yield rack
+
+
+def wait_for_page(agent, query, pattern):
+    def is_shown():
+        return re.search(pattern, visible_text(agent.get(query, Accept="text/html").text))
+
+    wait_until(is_shown, seconds=150, why=f"{query} shows {pattern}")
+
+
+@forked_commands()
+def test_rack_page_lists_the_phases_that_a_small_breaker_bounds(tmp_path):
+    phase = r"phase:r02\.a\.l\d-l\d ~?[\d.]+ k?W of [\d.]+ kW, peak [\d.]+ kW Enforced"
+
+    with wired_rack(tmp_path, breaker_amperes=20) as rack:
+        for name in (ASKED, OTHER):
+            wait_for_page(rack.agents[name], "/?rack=r02", f"Phases and banks {phase} .*{phase}")
 
 
 @needs_chromium
 @forked_commands()
-def test_pages_follow_a_wired_rack_through_heat_a_lost_gpu_and_its_budgets_removal(tmp_path):
-    with ExitStack() as stack:
-        rack = PowerRack(tmp_path, stack, NAMES, (*QUIET_HOST, "--jobs-from-peers=all"))
-        stack.callback(lambda: [end_jobs(rack.state_dir(name)) for name in rack.names])
-        rack.form({FAULTY: "r02", OTHER: "r02"})
+def test_pages_follow_a_rack_with_banks_through_heat_a_lost_gpu_and_its_budgets_removal(tmp_path):
+    with (
+        wired_rack(tmp_path, breaker_amperes=60) as rack,
+        running_browser(tmp_path / "browser") as browser,
+    ):
         agent = rack.agents[ASKED]
-        browser = stack.enter_context(running_browser(tmp_path / "browser"))
+        shows = partial(wait_for_page, agent)
         browser.emulate(width=1280, height=600)
-
-        def shows(query, pattern):
-            def is_shown():
-                return re.search(pattern, visible_text(agent.get(query, Accept="text/html").text))
-
-            wait_until(is_shown, seconds=150, why=f"{query} shows {pattern}")
 
         def look_at(query, name):
             browser.open(f"http://127.0.0.1:{agent.port}{query}")
@@ -57,9 +82,7 @@ def test_pages_follow_a_wired_rack_through_heat_a_lost_gpu_and_its_budgets_remov
         def simulate(*words):
             rack.run("simulated", *words, on=FAULTY)
 
-        (tmp_path / "site.toml").write_text(SITE_FILE)
-        rack.run("power", "site", "apply", str(tmp_path / "site.toml"), "--yes")
-        shows("/?rack=r02", r"Phases and banks.* bank:r02\S+ .*Enforced.* phase:r02\S+ .*Enforced")
+        shows("/?rack=r02", r"Phases and banks.* bank:r02\S+ .*Enforced")
         rack.run("job", "submit", "--gpus=2", "--name=train", "-w", FAULTY, "--", "sleep", "3600")
         shows("/?view=jobs", "train.* Running")
 
