@@ -69,6 +69,8 @@ class PredecessorWatch:
     """Asks the peers for the name of a job; empty if none knows it."""
     clock: Callable[[], float]
     _known: dict[str, _Predecessor] = field(default_factory=dict)
+    _submitted_name: tuple[str, str] = ("", "")
+    """The ID and name of the last submission's first predecessor, if that is on another node."""
     _woken: trio.Event = field(default_factory=trio.Event)
 
     def wake(self) -> None:
@@ -83,7 +85,11 @@ class PredecessorWatch:
         """Return a job of which no node that answers has a record; empty if there is none."""
         remote = [job for job in job_ids if self.work.job_table.get(JobId(job)) is None]
         records, _ = await self._ask(self._members() if remote else (), remote)
-        return next((job for job in remote if not records[job]), "")
+        unknown = next((job for job in remote if not records[job]), "")
+        # The new job is listed before the first check, and its reason names this predecessor.
+        if not unknown and remote and remote[0] != self._submitted_name[0]:
+            self._submitted_name = remote[0], await self.find_name(remote[0])
+        return unknown
 
     async def run(self) -> None:
         """Follow the predecessors until cancelled."""
@@ -174,10 +180,16 @@ class PredecessorWatch:
         known = self._known.get(job_id)
         if known is None or known.name:
             return
-        if job := self.work.job_table.get(JobId(job_id)):
-            known.name = job.name
-        elif known.owner:
+        known.name = self._name_at_hand(job_id)
+        if not known.name and known.owner:
             known.name = await self.find_name(job_id)
+
+    def _name_at_hand(self, job_id: str) -> str:
+        """Return a job's name if that needs no request to a peer; otherwise an empty string."""
+        if job := self.work.job_table.get(JobId(job_id)):
+            return job.name
+        submitted_id, name = self._submitted_name
+        return name if submitted_id == job_id else ""
 
     def _outcome(self, job_id: str) -> Outcome:
         known = self._known.get(job_id)
@@ -195,7 +207,8 @@ class PredecessorWatch:
 
     def _describe(self, job_id: str) -> str:
         known = self._known.get(job_id) or _Predecessor()
-        label = f"{known.name} ({job_id})" if known.name else f"job {job_id}"
+        name = known.name or self._name_at_hand(job_id)
+        label = f"{name} ({job_id})" if name else f"job {job_id}"
         return f"{label}, which {known.finding.text}" if known.finding else label
 
     def _reason(self, job: Job) -> str:

@@ -29,8 +29,8 @@ def record(phase, epoch=1, **fields):
     return {FIRST: PeerJobRecord(job=FIRST, epoch=epoch, phase=phase, reclaimed_epoch=0, **fields)}
 
 
-def fate(field, replies, *, has_backup=False):
-    """Watch a job for two minutes, in which each peer always gives the same reply."""
+def watching(field, replies, *, has_backup=False):
+    """Return the watch of one waiting job. Each peer always gives the same reply."""
     spec = encode_stored_spec(spec_of({"name": "a", "command": ["true"], field: FIRST}))
     times = {"at_unix_seconds": 1.0, "waits_since_unix_seconds": 1.0}
     table = JobTable([Submitted(job=JOB, epoch=1, spec=spec, uid=1, gid=1, **times)])
@@ -47,30 +47,36 @@ def fate(field, replies, *, has_backup=False):
     async def find_name(job):
         return "first"
 
-    async def watch():
-        work = SimpleNamespace(
-            job_table=table,
-            started=trio.Event(),
-            change_queued=change_queued,
-            unix_now=lambda: 2.0,
-            deps=SimpleNamespace(is_migrating=lambda job: False),
-        )
-        work.started.set()
-        commands = SimpleNamespace(reclaimed={})
-        cluster = SimpleNamespace(own=lambda: PEERS[0], operator_commands=lambda: commands)
-        ownership = SimpleNamespace(peers=cluster, records_of=records_of, own_records=lambda _: [])
-        with trio.move_on_after(120):
-            await PredecessorWatch(
-                work=work,
-                ownership=ownership,
-                roster=lambda: PEERS,
-                held_jobs=held_jobs,
-                find_name=find_name,
-                clock=trio.current_time,
-            ).run()
+    work = SimpleNamespace(
+        job_table=table,
+        started=trio.Event(),
+        change_queued=change_queued,
+        unix_now=lambda: 2.0,
+        deps=SimpleNamespace(is_migrating=lambda job: False),
+    )
+    work.started.set()
+    commands = SimpleNamespace(reclaimed={})
+    cluster = SimpleNamespace(own=lambda: PEERS[0], operator_commands=lambda: commands)
+    return PredecessorWatch(
+        work=work,
+        ownership=SimpleNamespace(peers=cluster, records_of=records_of, own_records=lambda _: []),
+        roster=lambda: PEERS,
+        held_jobs=held_jobs,
+        find_name=find_name,
+        clock=trio.current_time,
+    )
 
-    trio.run(watch, clock=trio.testing.MockClock(autojump_threshold=0))
-    job = table.get(JOB)
+
+def fate(field, replies, *, has_backup=False):
+    """Watch a job for two minutes."""
+    watch = watching(field, replies, has_backup=has_backup)
+
+    async def run():
+        with trio.move_on_after(120):
+            await watch.run()
+
+    trio.run(run, clock=trio.testing.MockClock(autojump_threshold=0))
+    job = watch.work.job_table.get(JOB)
     if job.phase is Phase.ENDED:
         return str(job.result)
     return "waits" if job.awaits_predecessors else "starts"
@@ -94,3 +100,16 @@ def test_only_the_latest_owners_record_or_a_lasting_absence_ends_a_wait(replies,
 
 def test_a_job_waits_for_the_recovery_of_a_removed_nodes_job():
     assert fate("after_any", [{}, {}], has_backup=True) == "waits"
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+async def test_the_predecessor_is_named_before_the_first_check(is_local):
+    watch = watching("after", [record("running"), {}])
+    if is_local:
+        spec = encode_stored_spec(spec_of({"name": "first", "command": ["true"]}))
+        times = {"at_unix_seconds": 1.0, "waits_since_unix_seconds": 1.0}
+        watch.work.job_table.apply(Submitted(job=FIRST, epoch=1, spec=spec, uid=1, gid=1, **times))
+
+    assert await watch.first_unknown([FIRST]) == ""
+
+    assert watch.why_waiting() == {JOB: f"waits for first ({FIRST})"}
