@@ -169,7 +169,7 @@ def _proposal(job: Job, higher: Job, weight: CpuWeight, lower_weight: int) -> Pr
             for what, value, source in facts
         ),
         expects=f"{shown(higher)} gets more CPU time and power under contention",
-        about=(higher.id, job.name, higher.name),
+        about=(job.name,),  # `why` of the higher job would list every job beside it
     )
 
 

@@ -6,7 +6,9 @@ from cluster.base import system
 from esnode.cli.shared.text import terminal_width
 from esnode.model.documents.jobs import ListedJobRow
 from esnode.model.job_states import JobState, Phase
+from esnode.model.readings.clock_causes import HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Units
+from esnode.views.text.job_causes import limit_source_text
 from esnode.views.text.jobs import SHORT, cluster_job_columns
 from esnode.views.text.queue import position_text, queue_columns, time_left_columns, with_time_left
 from esnode.views.text.table import TableStyle, lay_out, with_left_out
@@ -20,6 +22,7 @@ def job_table(listed_jobs: Sequence[ListedJobRow], *, is_wide: bool = False) -> 
     """Render the job table; empty if there are no jobs."""
     if not listed_jobs:
         return ""
+    listed_jobs = list(map(_with_hardware_cause, listed_jobs))
     width = terminal_width()
     *columns, reason = cluster_job_columns(listed_jobs)
     if width is not None:
@@ -57,6 +60,16 @@ def job_table(listed_jobs: Sequence[ListedJobRow], *, is_wide: bool = False) -> 
         index for index, column in enumerate(columns) if column.is_right and column.name != "AGE"
     ]
     return table(header, rows, right=right)
+
+
+def _with_hardware_cause(job: ListedJobRow) -> ListedJobRow:
+    """Give a reason to a job that the hardware throttles, whose speed is unknown."""
+    gpu = job.get("slowest_gpu")
+    if not gpu or gpu["cause"] not in HARDWARE_CAUSES:
+        return job
+    clock = f"GPU {gpu['gpu_index']} runs at {gpu['clock_megahertz']:,} MHz"
+    cause = f"{clock}, throttled by {limit_source_text(gpu['cause'])}"
+    return {**job, "why": "; ".join(filter(None, (cause, job["why"])))}
 
 
 def _without_long_queue(jobs: Sequence[ListedJobRow]) -> list[ListedJobRow]:

@@ -2,11 +2,15 @@
 
 import os
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+import trio
 from trio.testing import MockClock
 
 from cluster.base.structs import replace
+from esnode.control.priority_throttling import PriorityThrottler
+from esnode.jobs.cluster.queries.listing import JobLister
 from esnode.jobs.cluster.queries.listing_wire import decode_job_list, encode_job_list, listed
 from esnode.jobs.document import summarize
 from esnode.jobs.inventory.gpu_contexts import GpuContexts
@@ -86,6 +90,39 @@ async def test_shared_jobs_divide_the_energy(tmp_path: Path, mock_clock: MockClo
         views = [life.work.view(job) for job in jobs]
         assert sum(view.power_watts for view in views) == pytest.approx(reading.power_average_watts)
         assert sum(view.run_energy_joules for view in views) == pytest.approx(20 * 600, rel=0.1)
+
+
+async def test_listing_says_that_a_job_has_neighbours(tmp_path: Path, mock_clock: MockClock):
+    bench = BenchWithProcesses(tmp_path, mock_clock)
+    async with bench.life() as life:
+        await start_two(bench, life, 5 * GB)
+        await bench.run(5)
+
+        lister = JobLister(work=life.work, peers=None, clock=trio.current_time)
+        rows, _ = lister.own_jobs(is_all=False)
+
+        assert [row.why for row in rows] == ["shares its GPU with 1 other job"] * 2
+
+
+async def test_lower_cpu_weight_is_no_decision_about_the_job_that_gains(tmp_path: Path, mock_clock):
+    bench = BenchWithProcesses(tmp_path, mock_clock)
+    (tmp_path / "cpu.shares").write_text("1024")
+    proposals = []
+
+    async def authorize(proposal):
+        proposals.append(proposal)
+
+    executor = SimpleNamespace(restores={}, leases=SimpleNamespace(all=()), authorize=authorize)
+    async with bench.life() as life:
+        low = replace(MOVABLE, name="low", gpu_count=0, priority=1, is_preemptible=True)
+        specs = (low, replace(low, name="high", priority=5))
+        jobs = [(await life.work.submit(spec, OWNER)).id for spec in specs]
+        await bench.run_until(lambda: all(life.work.find(job).is_live for job in jobs), 10)
+        life.work.adapter.groups_of = lambda job: [tmp_path]
+
+        await PriorityThrottler(executor, life.work, share_power=lambda weights: None).reconcile()
+
+    assert [(one.target, one.about) for one in proposals] == [(f"job {jobs[0]}", ("low",))]
 
 
 async def test_another_shared_job_is_no_escaped_process(tmp_path: Path, mock_clock: MockClock):

@@ -11,6 +11,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.migration.messages import printable
 from cluster.status.work import GpuCounts, WorkDigest
+from esnode.base.text import counted
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queries.gpu_faults import gpu_fault_text
@@ -200,8 +201,10 @@ class JobLister:
             is_measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
         )
         watts = sum_if_complete([reading.power_watts for reading in readings])
-        if watts is not None and job is not None and job.shares_gpu:
-            watts /= max(1, sum(other.gpus == job.gpus for other in self.work.live_jobs()))
+        if job is not None and job.shares_gpu:
+            sharer_count = max(1, sum(other.gpus == job.gpus for other in self.work.live_jobs()))
+            watts = None if watts is None else watts / sharer_count
+            row = replace(row, why=row.why or _sharing_text(sharer_count - 1))
         speed = estimate_speed(
             readings, curve, None, lambda uuid: "rack", self.own_limit, is_measured=is_measured
         )
@@ -449,3 +452,10 @@ def _held_advice(held: HeldBackup, *, is_unprotected: bool, is_removed: bool) ->
     if is_removed:
         advice += f"; if that has failed: {cancel}"
     return advice
+
+
+def _sharing_text(neighbour_count: int) -> str:
+    """Mark a shared job, because its speed covers only power limits, and not its neighbours."""
+    if not neighbour_count:
+        return ""
+    return f"shares its GPU with {counted(neighbour_count, 'other job')}"

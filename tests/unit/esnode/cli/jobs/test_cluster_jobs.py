@@ -169,3 +169,12 @@ def test_selection_names_the_nodes_that_it_could_not_search(machine, agent):
 
     assert done.exit_code == 3
     assert "belongs to ada on the nodes that answered" in done.stderr
+
+
+@pytest.mark.parametrize(("cause", "is_named"), [("heat", True), ("power", False)])
+def test_job_that_the_hardware_throttles_has_a_reason(cause, is_named):
+    gpu = {"gpu_index": 1, "clock_megahertz": 345, "cause": cause}
+
+    text = cluster_jobs.job_table([job("train", "n1") | {"slowest_gpu": gpu}], is_wide=True)
+
+    assert ("GPU 1 runs at 345 MHz, throttled by heat" in text) == is_named
