@@ -66,6 +66,8 @@ class JobView:
     error: str = ""
     waits: tuple[str, ...] = ()
     """The reasons why a queued job has not started."""
+    is_settling: bool = False
+    """The command has exited and its result is due, so its GPUs may run the next job already."""
     power_watts: float | None = None
     run_energy_joules: float | None = None
     """The energy of the current attempt; `job` holds the total of the earlier attempts."""

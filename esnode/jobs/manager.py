@@ -80,6 +80,7 @@ log = structlog.get_logger("esnode.jobs")
 
 DECIDE_SECONDS = 1.0
 READ_AGAIN_SECONDS = 10.0
+_SETTLING = "the command has exited; its result follows within 2 s"
 LONG_QUEUE_COUNT = 100
 """Each multiple of this many waiting jobs adds `DECIDE_SECONDS` between idle scheduling passes."""
 IDLE_BEATS_MAX = 10
@@ -344,7 +345,8 @@ class WorkloadManager:
         runner = self.runners.get(job.id)
         meter = self.deps.meter
         use = meter.use_of(job)
-        saving = (runner.waiting_for,) if runner is not None and runner.waiting_for else ()
+        is_settling = job.is_live and job.id in self.job_table.settling
+        awaited = _SETTLING if is_settling else runner and runner.waiting_for
         backup_node, unprotected_reason = self.deps.backup_of(job)
         pace = self.inventory.paces.get((OWN, job.id)) if job.is_live else None
         return JobView(
@@ -355,9 +357,10 @@ class WorkloadManager:
             seen=None if runner is None else runner.seen,
             stage="" if runner is None else runner.stage,
             error=(runner.error if runner else "") or self._gpu_problem(job),
-            waits=saving or self._waits_of(job),
+            waits=(awaited,) if awaited else self._waits_of(job),
+            is_settling=is_settling,
             standing=self.deps.queue_standing(job) if job.phase is Phase.QUEUED else None,
-            power_watts=meter.power_watts_of(job),
+            power_watts=None if is_settling else meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
             run_tokens=use.tokens,
             run_gpu_use=use.gpu_use,
@@ -806,7 +809,7 @@ class WorkloadManager:
             self.waits = {**self.waits, job.id: (f"cannot persist the job's start: {failed}",)}
             return
         job = self.find(job.id)
-        self._notify("started", job, ", ".join(job.gpus) or "no GPU")
+        self._notify("started", job, ", ".join(f"GPU {uuid}" for uuid in job.gpus) or "no GPU")
         self._start_runner(job, chosen.given, None)
 
     def _start_runner(

@@ -63,9 +63,7 @@ def add_orchestrator_routes(app: App, workloads: WorkloadManager) -> None:
 
     @app.get("/orchestrator/metrics")
     async def device_metrics(request: Request) -> Response:
-        job_by_gpu = {
-            uuid: job.id for job in workloads.job_table if job.is_live for uuid in job.gpus
-        }
+        job_by_gpu = {uuid: job.id for job in workloads.job_table.occupying() for uuid in job.gpus}
         devices = with_tasks(workloads.tasks.devices(workloads.snapshot), job_by_gpu)
         queued = [job.id for job in workloads.job_table.held(Phase.QUEUED)]
         return json_response(

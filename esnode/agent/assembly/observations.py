@@ -22,7 +22,6 @@ from esnode.federation.node_state import digest
 from esnode.federation.reports import membership_conditions
 from esnode.federation.status.condition_flags import flags_of
 from esnode.jobs.cluster.stats import count_for_rack
-from esnode.model.job_states import LIVE_PHASES
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.forecast.declared_work import DeclaredWork
 
@@ -100,7 +99,7 @@ def observe_power(components: Components, snapshot: Snapshot) -> None:
     )
     components.power.declared_work = {
         gpu: DeclaredWork(job.spec.load, job.spec.expected_watts)
-        for job in components.work.job_table.held(*LIVE_PHASES)
+        for job in components.work.job_table.occupying()
         if job.spec
         for gpu in job.gpus
     }

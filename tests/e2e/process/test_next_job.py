@@ -52,11 +52,18 @@ def test_next_job_starts_before_the_last_ones_result_is_settled(agent, is_shutdo
     wait_until(lambda: is_settling(folder_of(agent, first)), seconds=30, why="the exit")
     os.kill(supervisor, signal.SIGSTOP)
     wait_for(agent, second, "running")
-    assert jobs(agent)[first]["state"] == "running"
+    settling = jobs(agent)[first]
+    listed = agent.get("/v1/cluster/jobs?standalone=1").json()["jobs"]
     if is_shutdown:
         os.kill(supervisor, signal.SIGTERM)
     os.kill(supervisor, signal.SIGCONT)
 
+    assert (settling["state"], settling["power_watts"]) == ("running", None)
+    (row,) = [row for row in listed if row["id"] == first]
+    assert row["why"].startswith("the command has exited")
+    assert (row["power_watts"], row["speed_ratio"]) == (None, None)
+    events = agent.get("/v1/cluster/events").json()["events"]
+    assert "started: GPU 0" in [event["reason"] for event in events]
     wait_for(agent, first, state)
     assert "left running" not in jobs(agent)[first]["reason"]
     assert jobs(agent)[second]["state"] == "running"

@@ -204,7 +204,7 @@ def listed(view: JobView) -> ListedJob:
         run_seconds=None if run_seconds is None else min(round(run_seconds), _NUMBER_MAX - 1),
         training=view.training,
         time_left_seconds=view.time_left_seconds,
-        gpu_uuids=job.gpus if job.is_live else (),
+        gpu_uuids=job.gpus if job.is_live and not view.is_settling else (),
         queue_position=view.standing.position if view.standing else None,
         expected_start_unix_seconds=_whole(view.standing.start_unix_seconds)
         if view.standing
