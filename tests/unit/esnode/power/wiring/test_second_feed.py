@@ -93,7 +93,7 @@ def test_equipment_may_have_one_cord():
 
 
 def test_examples_of_the_manual_are_the_two_forms():
-    page = (REPOSITORY / "docs/power/meters.md").read_text(encoding="utf-8")
+    page = (REPOSITORY / "docs/power/emergencies.md").read_text(encoding="utf-8")
     (text,) = (one for one in re.findall(r"(?s)```toml\n(.*?)```", page) if "[racks." in one)
 
     first = parse_site(text, "site.toml")["rack:r01"]
