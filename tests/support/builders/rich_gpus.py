@@ -109,6 +109,7 @@ def gpu_reading(index: int) -> GpuReading:
         is_mig_enabled=False,
         unlisted_process_count=11,
         processes=(PROCESS,),
+        unlisted_processes=(replace(PROCESS, pid=PROCESS.pid + 1),),
         absent=ABSENT,
     )
 

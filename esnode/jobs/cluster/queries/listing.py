@@ -454,8 +454,8 @@ def _held_advice(held: HeldBackup, *, is_unprotected: bool, is_removed: bool) ->
     return advice
 
 
-def _sharing_text(neighbour_count: int) -> str:
+def _sharing_text(sharer_count: int) -> str:
     """Mark a shared job, because its speed covers only power limits, and not its neighbours."""
-    if not neighbour_count:
+    if not sharer_count:
         return ""
-    return f"shares its GPU with {counted(neighbour_count, 'other job')}"
+    return f"shares its GPU with {counted(sharer_count, 'other job')}"

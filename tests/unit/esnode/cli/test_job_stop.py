@@ -18,7 +18,7 @@ def test_stop_continues_past_an_already_ended_job(
     def ask(
         endpoint: AgentEndpoint, path: str, *, order: object = None, **_: object
     ) -> dict[str, Any]:
-        if path == "/v1/jobs":
+        if path.startswith("/v1/jobs?"):
             return {"jobs": [{"id": job, "phase": "running"} for job in ("a", "over", "b")]}
         if order is None:
             return {"phase": "ended"}
@@ -43,7 +43,7 @@ def test_stop_continues_past_an_already_ended_job(
 @pytest.mark.parametrize("command", ["stop", "cancel"])
 def test_unconfirmed_stop_is_a_warning(command, tmp_path, monkeypatch):
     def ask(endpoint, path, **_):
-        if path == "/v1/jobs":
+        if path.startswith("/v1/jobs?"):
             return {"jobs": [{"id": "a", "phase": "running"}]}
         return {"name": "a", "state": "stopping", "phase": "stopping", "stop_warning": "no peer"}
 

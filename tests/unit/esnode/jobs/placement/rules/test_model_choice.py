@@ -117,7 +117,7 @@ def test_running_job_is_scored_with_its_own_watts_free(draw_watts):
     power = PowerHeadroom(cap_watts=1000, lowest_watts=680, spare_watts=0)
     scheduler = LocalScheduler(node=NodeName, power=lambda: power, boot_id=str)
 
-    explained = scheduler.explain(JOB, SimpleNamespace(held=lambda *_: [JOB]), snapshot, 0)
+    explained = scheduler.explain(JOB, SimpleNamespace(occupying=lambda: [JOB]), snapshot, 0)
 
     terms = {term["term"]: term["raw"] for term in explained["terms"]}
     assert terms["free watts"] >= 440 - 150
