@@ -6,7 +6,7 @@ root causes and failure risks.
 """
 
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -39,7 +39,12 @@ from esnode.jobs.model.job import Job
 from esnode.model.documents.status_rows import HistoryState
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.node.controller import PowerController
-from esnode.power.node.view import domain_draws_of, rack_verdict_of, unbudgeted_rack_draw_of
+from esnode.power.node.view import (
+    cap_watts_of,
+    domain_draws_of,
+    rack_verdict_of,
+    unbudgeted_rack_draw_of,
+)
 from esnode.telemetry.event_watch import EventWatch
 from esnode.telemetry.metrics.model import AiopsStats, HistoryStats
 
@@ -80,8 +85,8 @@ class Insights:
         peers = ClusterPeers(cluster, state_folder)
         self.timeline = timeline_log.TimelineLog(state_folder, cluster.events, peers)
         self.recorder = _make_recorder(config, environment, cache)
-        self.demand = _make_demand_recorder(config, state_folder, cache, power, self._cap_watts)
-        self._minutes = _make_minute_recorder(config, state_folder, power, self._cap_watts)
+        self.demand = _make_demand_recorder(config, state_folder, cache, power)
+        self._minutes = _make_minute_recorder(config, state_folder, power)
         self._minutes_api = _minute_history.MinuteHistoryApi(self._minutes, peers)
         cluster.rpc_handlers[_minute_history.SERIES_RPC] = self._minutes_api.answer_series
         cluster.rpc_handlers[_minute_history.HIGHEST_RPC] = self._minutes_api.answer_highest
@@ -113,10 +118,6 @@ class Insights:
         cluster.call_before_leaving(self.stop_notices.announce_leave)
         cluster.rpc_handlers[timeline_log.RPC] = self.timeline.answer
         cluster.rpc_handlers[aiops_api.RPC] = self._aiops_api.answer
-
-    def _cap_watts(self) -> float | None:
-        state = self._cluster.own_state
-        return state.power_cap_watts if state else None
 
     def controllers(self) -> dict[str, Controller]:
         """Return the loops of the enabled components."""
@@ -288,11 +289,7 @@ def _is_scraped(cache: SnapshotCache) -> bool:
 
 
 def _make_demand_recorder(
-    config: Config,
-    state_folder: Path,
-    cache: SnapshotCache,
-    power: PowerController,
-    cap_watts: Callable[[], float | None],
+    config: Config, state_folder: Path, cache: SnapshotCache, power: PowerController
 ) -> "Recorder | None":
     if not config.power_demand_retention_days:
         return None
@@ -303,15 +300,17 @@ def _make_demand_recorder(
         return cache.latest.unix_seconds, cache.latest.snapshot
 
     return DemandRecorder(
-        state_folder, config, power, latest, partial(rack_verdict_of, power), cap_watts
+        state_folder,
+        config,
+        power,
+        latest,
+        partial(rack_verdict_of, power),
+        partial(cap_watts_of, power),
     )
 
 
 def _make_minute_recorder(
-    config: Config,
-    state_folder: Path,
-    power: PowerController,
-    cap_watts: Callable[[], float | None],
+    config: Config, state_folder: Path, power: PowerController
 ) -> MinuteRecorder | None:
     if not config.power_demand_retention_days:
         return None
@@ -325,7 +324,7 @@ def _make_minute_recorder(
             readings.append(DomainReading(*rack, peak_watts=None, has_bound=False))
         return readings
 
-    return MinuteRecorder(state_folder, config, domains, cap_watts=cap_watts)
+    return MinuteRecorder(state_folder, config, domains, cap_watts=partial(cap_watts_of, power))
 
 
 def _make_recorder(

@@ -47,11 +47,9 @@ def gossiped_power(
         # watts than its peers' views.
         state = replace(state, power_draw_watts=round(state.power_draw_watts, 1))
     if governor is not None:
-        in_force = governor.actuator.view(now).in_force_watts
-        cap = None if in_force is None else float(governor.floor_watts + in_force)
         state = replace(
             state,
-            power_cap_watts=cap,
+            power_cap_watts=governor.cap_watts(now),
             acknowledged_changes=governor.power.acknowledged,
             pooled_draw_watts=governor.power.regulation.pooled_draw_watts,
         )

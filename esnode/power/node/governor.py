@@ -260,6 +260,11 @@ class PowerGovernor:
             is_vacant=self.freeze is None and self._deps.departure.is_vacant,
         )
 
+    def cap_watts(self, now: float) -> float | None:
+        """Return the most that the node can draw under its present limits; None if unknown."""
+        in_force_watts = self.actuator.view(now).in_force_watts
+        return None if in_force_watts is None else float(self.floor_watts + in_force_watts)
+
     def announce_departure(self) -> None:
         """Report the lower demand and start to return shares, without waiting for a tick."""
         self._link.apply(self._policy())

@@ -292,6 +292,12 @@ def unbudgeted_rack_draw_of(controller: PowerController) -> tuple[PowerDomainId,
     return rack_domain(controller.host), draw
 
 
+def cap_watts_of(controller: PowerController) -> float | None:
+    """Return this node's cap; None if it enforces no budget."""
+    governor = controller.governor
+    return governor.cap_watts(controller.deps.clock()) if governor else None
+
+
 def rack_verdict_of(controller: PowerController) -> RackVerdict | None:
     """Return the verdict on this node's rack, as in `/v1/power`; None if it knows no budget."""
     if (config := controller.deps.rack_state.rack_config) is None:
