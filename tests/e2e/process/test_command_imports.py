@@ -19,6 +19,7 @@ def test_frequent_commands_load_neither_trio_nor_cryptography(tmp_path):
                 loaded = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
 
                 assert "click" in loaded, command
-                assert loaded.isdisjoint({"trio", "cryptography"}), command
+                # The profile also lists httpcore's refused attempt to import `trio` itself.
+                assert loaded.isdisjoint({"trio._core", "cryptography"}), command
     finally:
         end_all(tmp_path / "agent-state")
