@@ -36,6 +36,20 @@ DELETED_COMMANDS = (
 """Commands of the last release that were deleted on purpose. The changelog names replacements."""
 
 
+MOVED_MODULES = {
+    "esnode.agent.api.web": "esnode.api.web",
+    "esnode.agent.node": "esnode.daemon.node",
+    "esnode.telemetry.metrics": "esnode.metrics",
+    "esnode.telemetry.metrics.alias_sets": "esnode.metrics",
+}
+"""The last release's names of the modules that the list is read from. Empty this at a release."""
+
+
+def _module(name):
+    is_in_release = "--in-release" in sys.argv
+    return importlib.import_module(MOVED_MODULES.get(name, name) if is_in_release else name)
+
+
 def read_frozen(name):
     sections = {}
     for line in (FROZEN / f"{name}.txt").read_text().splitlines():
@@ -73,10 +87,10 @@ def config_entries():
 
 
 def metric_entries():
-    from esnode.telemetry.metrics import served_metrics
-    from esnode.telemetry.metrics.alias_sets import ALIASES
+    served_metrics = _module("esnode.telemetry.metrics").served_metrics
+    aliases = _module("esnode.telemetry.metrics.alias_sets").ALIASES
 
-    for metric in served_metrics(tuple(ALIASES), is_kubernetes=True):
+    for metric in served_metrics(tuple(aliases), is_kubernetes=True):
         yield metric.name
         yield from (f"{metric.name}{{{label}}}" for label in metric.labels)
 
@@ -184,12 +198,12 @@ def _routes():
     """Build both HTTP applications and record the routes that they register."""
     from types import SimpleNamespace
 
-    from esnode.agent.api.web import App
-    from esnode.agent.node import Node
     from esnode.config import Config
 
     routes = []
-    App.add_route = lambda app, path, route, methods: routes.append(f"{methods[0]} {path}")
+    app_class = _module("esnode.agent.api.web").App
+    node_class = _module("esnode.agent.node").Node
+    app_class.add_route = lambda app, path, route, methods: routes.append(f"{methods[0]} {path}")
     with tempfile.TemporaryDirectory() as folder:
         config = Config(
             state_dir=folder,
@@ -198,7 +212,7 @@ def _routes():
             scheduler="slurm",
             enable_local_tsdb=True,
         )
-        node = Node(SimpleNamespace(config=config), reload=None, environment={})
+        node = node_class(SimpleNamespace(config=config), reload=None, environment={})
         yield "routes socket", routes.copy()
         routes[:] = ["GET /metrics"]  # served in front of the router
         node._endpoints.make_server(config)

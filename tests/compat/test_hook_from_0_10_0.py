@@ -121,7 +121,7 @@ def test_stops_without_progress_are_still_counted(tmp_path):
     (source := tmp_path / "source").mkdir()
     install(source, "0.10.0").python(
         "-c",
-        "from esnode.jobs.hook.esnode_hook import job_notes, settings\n"
+        "from esnode._instrument.esnode_hook import job_notes, settings\n"
         f"job = settings.read_settings({variables!r})\n"
         "job_notes.begin(job); job_notes.record_stop(job, 2, ['/scratch/run'])",
     )

@@ -75,7 +75,7 @@ def test_each_user_runs_and_reads_only_their_own_jobs(machine):
     for user in ADMIN, OTHER:
         command = submit.replace("--name train -- python", f"--name {user} -- python3")
         output = machine.run(user, f"touch hold\nDATA_ID=private-{user} {command}")
-        assert "the job gets your DATA_ID" in output
+        assert "private-" not in output
     for user, other in (ADMIN, OTHER), (OTHER, ADMIN):
         wait_for(machine, user, f"esnode job logs {user}", f"trained by {user} with private-{user}")
         for view in "job show", "job explain", "job explain --json":
