@@ -15,6 +15,6 @@ for platform in linux-64 linux-aarch64 osx-arm64 win-64; do
             | "\(.subdir)/\(.fn)#\(.sha256)"' | LC_ALL=C sort > "$work/python-$platform.txt"
 done
 compile() { uv pip compile --quiet --universal --python-version $PYTHON --generate-hashes --no-header --no-annotate "$@"; }
-compile ../../pyproject.toml --extra html --extra meters > "$work/requirements.txt"
+compile ../../pyproject.toml --extra meters > "$work/requirements.txt"
 printf '%s\n' distlib setuptools uv | compile - > "$work/tools.txt"
 cp "$work"/*.txt .
