@@ -112,8 +112,11 @@ def test_second_feed_stays_in_use_and_protected_after_an_upgrade(tmp_path, relea
     class ReleasedRack(FedRack):
         is_upgraded = False
 
+        def command_environment(self):
+            return {} if self.is_upgraded else release.environment
+
         def start(self, name, **more):
-            return super().start(name, **({} if self.is_upgraded else release.environment), **more)
+            return super().start(name, **self.command_environment(), **more)
 
     with contextlib.ExitStack() as stack:
         rack = ReleasedRack(tmp_path, stack)

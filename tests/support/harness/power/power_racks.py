@@ -79,6 +79,10 @@ class PowerRack:
     def ledger_path(self, name: str) -> Path:
         return self.state_dir(name) / "power" / "ledger-rack:r01.log"
 
+    def command_environment(self) -> dict[str, str]:
+        """Return further variables for commands, e.g. to run those of an earlier release."""
+        return {}
+
     def run(self, *words: str, on: str = NAMES[0], code: int = 0, with_stderr: bool = False) -> str:
         """Run an esnode command on a node, assert its exit code, and return its output."""
         prefix: tuple[str, ...] = ()
@@ -94,6 +98,7 @@ class PowerRack:
             timeout_seconds=60,
             within=prefix,
             ESNODE_SIMULATED_HARDWARE_PATH=str(self.machine_path(on)),
+            **self.command_environment(),
         )
         assert done.returncode == code, (words, done.stdout, done.stderr)
         return done.stdout + done.stderr if with_stderr else done.stdout
