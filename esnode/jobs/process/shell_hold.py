@@ -51,7 +51,7 @@ def plan_hold(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> ShellH
     shells = tuple(
         (process.pid, process.start_ticks)
         for process in ancestors
-        if roles.runs_next_command(process.pid) and not roles.is_interactive_shell(process.pid)
+        if roles.runs_next_command(process.pid)
     )
     if not shells:
         return None

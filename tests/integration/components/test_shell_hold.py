@@ -140,6 +140,24 @@ def test_make_runs_no_further_line_after_a_save_for_a_stop(jobs, style):
     assert jobs.path(job, "work/out/last.pt").exists()
 
 
+@pytest.mark.parametrize("style", ["hook", "signal"])
+def test_training_saves_in_a_script_that_an_interactive_bash_has_started(jobs, style):
+    inner = shlex.quote(f'sh -c \'"$@"; {NEXT}\' - "$@"; exit')
+    job = start(jobs, f'exec bash --norc -i -c {inner} - "$@"', style)
+    jobs.path(job, "work/slow").touch()
+    jobs.adapter.checkpoint(job)
+    jobs.wait_for_output(job, "saving")
+    assert is_suspended(jobs.main_pid(job))
+    jobs.path(job, "work/slow").unlink()
+    wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
+
+    jobs.adapter.stop(job)
+
+    status = jobs.wait_for_end(job)
+    assert (status.end, status.checkpoint.is_saved) == ("stopped", True)
+    assert jobs.path(job, "work/out/last.pt").read_text() == "weights\n"
+
+
 def test_crash_during_the_save_is_reported_although_the_shell_hides_it(jobs):
     job = start(jobs, f'trap "touch half.pt" EXIT; "$@"; {NEXT}', "signal")
     jobs.path(job, "work/full").touch()
