@@ -13,7 +13,8 @@ from itertools import groupby, pairwise
 from esnode.cli.jobs.caller_directory import INTERPRETER, shell_scripts
 from esnode.jobs.process.runnable import FETCHING_PROGRAMS, SCRIPT_SUFFIXES
 
-_OTHER_RUNNERS = ("source", ".", "uv", "perl", "node", "ruby")
+_OTHER_RUNNERS = ("uv", "perl", "node", "ruby")
+"""Not `source`: a sourced file often holds secrets, or belongs to installed software."""
 _PREFIXES = re.compile(r"\w+=.*|env|exec|time|nohup|nice|then|do|else|\{")
 _LAUNCHER_MODULES = ("torch.distributed.", "accelerate.", "deepspeed.")
 _SEPARATOR = re.compile(r"[;&|()\n]+")
@@ -58,7 +59,8 @@ def _simple_commands(command: Sequence[str]) -> Iterator[list[str]]:
 def _script_of(words: Sequence[str], folder: str) -> str | None:
     program = next((word for word in words if not _PREFIXES.fullmatch(word)), "")
     if "/" in program and not _is_runner(program) and _has_shebang(_path(folder, program)):
-        return _path(folder, program)
+        path = _path(folder, program)
+        return None if _is_entry_point(path) else path
 
     follows_runner = False
     for before, word in pairwise(("", *words)):
@@ -78,6 +80,11 @@ def _script_of(words: Sequence[str], folder: str) -> str | None:
 def _is_runner(word: str) -> bool:
     name = os.path.basename(word)
     return name in _OTHER_RUNNERS or bool(INTERPRETER.fullmatch(name))
+
+
+def _is_entry_point(path: str) -> bool:
+    """Whether a program is installed beside a Python. It works only with its package's version."""
+    return os.path.exists(os.path.join(os.path.dirname(path), "python3"))
 
 
 def _path(folder: str, word: str) -> str:

@@ -187,6 +187,9 @@ def test_the_submission_records_the_files_that_the_job_reads(tmp_path, command, 
         ("sh -c 'python a.py > b.py && python b.py'", ["a.py"]),
         ("sh -c 'python a.py --out=b.py && python b.py'", ["a.py"]),
         ("sh -c 'git pull && python a.py'", []),
+        # A sourced file may hold secrets.
+        ("bash -c 'source plain && python a.py'", ["a.py"]),
+        ("sh -c '. ./plain; python a.py'", ["a.py"]),
     ],
 )
 def test_the_scripts_that_the_command_runs_are_stored(tmp_path, command, expected):
@@ -198,6 +201,15 @@ def test_the_scripts_that_the_command_runs_are_stored(tmp_path, command, expecte
 
     stored = {path: unpack(text, caller.files[path]) for path, text in caller.scripts.items()}
     assert stored == {str(tmp_path / name): (tmp_path / name).read_bytes() for name in expected}
+
+
+def test_the_entry_point_of_an_installed_package_is_not_stored(tmp_path):
+    (tmp_path / "vllm").write_text("#!/bin/sh")
+    assert run_scripts(["./vllm", "serve"]) == [str(tmp_path / "vllm")]
+
+    (tmp_path / "python3").touch()
+
+    assert run_scripts(["./vllm", "serve"]) == []
 
 
 def test_a_large_script_is_not_stored_so_that_its_job_can_still_move(tmp_path):
