@@ -43,7 +43,7 @@ def cover_file(target: int, content: bytes, owner: tuple[int, int], scratch_fold
     copy = os.path.join(scratch_folder, "script")
     with open(copy, "xb") as file:
         file.write(content)
-        os.fchmod(file.fileno(), 0o700 if status.st_mode & 0o111 else 0o600)
+        os.fchmod(file.fileno(), status.st_mode & 0o777)
         if os.geteuid() == 0:
             os.fchown(file.fileno(), *owner)
     _mount(copy, f"/proc/self/fd/{target}", None, _MS_BIND)

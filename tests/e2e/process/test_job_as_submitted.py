@@ -117,6 +117,21 @@ def test_a_resumed_job_takes_the_files_as_they_are_at_the_resume(user, tmp_path)
     assert user.final_log(job).splitlines()[1:] == ["corrected"]
 
 
+def test_a_job_that_archives_its_edited_script_keeps_the_permissions(user, tmp_path):
+    busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
+    user.wait_for(busy, "running")
+    script = tmp_path / "run.sh"
+    script.write_text('cp -p "$0" archived.sh')
+    script.chmod(0o640)
+    job, _ = user.submit("--gpus=1", "--", "bash", "run.sh")
+    script.write_text("echo edited")
+    (tmp_path / "go").touch()
+
+    user.wait_for(job, "succeeded")
+
+    assert (tmp_path / "archived.sh").stat().st_mode == script.stat().st_mode
+
+
 def test_a_job_whose_edited_script_is_too_large_to_store_is_held(user, tmp_path):
     busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
     user.wait_for(busy, "running")
