@@ -31,7 +31,7 @@ _OF_THIS_LOGIN = (
     "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH", "DISPLAY", "WAYLAND_DISPLAY", "XAUTHORITY", "DBUS_*",
     "XDG_RUNTIME_DIR", "XDG_SESSION_*", "XDG_SEAT*", "XDG_VTNR", "TMUX*", "STY", "WINDOWID",
     "WINDOWPATH", "GPG_TTY", "HOSTNAME", "LINES", "COLUMNS", "VSCODE_*", "SUDO_*", "SLURM_*",
-    "SCREENDIR",
+    "SCREENDIR", "GPU_DEVICE_ORDINAL",
 )  # fmt: skip
 """These describe the caller's login or machine, and would mislead a program elsewhere."""
 _OF_A_JOB = (*GPU_VARIABLES, "*ENV_*_VISIBLE_DEVICES", "ESNODE_JOB_*", "JOB_*_FOR_ESNODE")

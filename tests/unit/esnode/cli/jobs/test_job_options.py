@@ -161,6 +161,7 @@ def test_all_variables_are_passed_but_those_of_the_login_and_secrets_are_named(m
     passed |= {"SEED": "11", "WINDOW_SIZE": "512", "WINDOW": "8", "PYTHONPATH": ":bin"}
     secrets = {"HF_TOKEN": "hf_abc", "UV_INDEX_URL": "https://ada:abc@index.example/simple"}
     others = {"CUDA_VISIBLE_DEVICES": "0", "SSH_AUTH_SOCK": "/s", "PAGER": "less"}
+    others["GPU_DEVICE_ORDINAL"] = "5"  # Slurm sets it in an allocation, and AMD's runtime heeds it
     for name, value in (passed | secrets | others).items():
         monkeypatch.setenv(name, value)
 
