@@ -231,6 +231,8 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
             f"With {counted(row['nodes'], 'node')}, the budget is {row['missing_watts']:,} W too "
             "low even for the floors: the GPUs' lowest limits, plus a reserve for all other parts."
         )
+        if unread_count := sum(node.get("unread_gpus", 0) for node in document["demand"]):
+            yield f"The floors include {counted(unread_count, 'GPU')} without readings."
         if (watts := document["budget_watts"]) < _PLAUSIBLE_WATTS_MIN:
             yield f"The budget is in watts; did you mean {watts}kW?"
         elif "origin" in document and not outlook.get("is_after_calibration"):

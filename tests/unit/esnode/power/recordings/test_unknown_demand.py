@@ -56,6 +56,13 @@ def test_speed_at_the_highest_demand_is_not_called_the_most_that_nodes_reach(tmp
     assert "No more nodes fit: at the highest possible demand, the present nodes reach" in text
 
 
+def test_floors_that_do_not_fit_name_the_gpus_without_readings(tmp_path):
+    text = " ".join(run_on(tmp_path, HALF_UNREAD, "--budget=16kW").split())
+
+    assert "too low even for the floors" in text
+    assert "The floors include 16 GPUs without readings." in text
+
+
 def test_whole_log_has_no_range(tmp_path):
     text = run_on(tmp_path, rack_log(lambda *_: 690), *OPTIONS)
 
