@@ -1,10 +1,13 @@
 """Runs a release's own end-to-end tests, unedited, against newer code.
 
-Run `python -m tests.compat.last_release [--tests VERSION] [--code VERSION] [PYTEST_ARGUMENT]...`.
+Run `python -m tests.compat.last_release [--code VERSION] [PYTEST_ARGUMENT]...`.
 
 The lists in `frozen/` only check that names still exist. These tests check the behaviour that
 users' scripts rely on. They run in the release's source tree, with the newer code installed in
 place of its packages. `last_release.toml` selects the files, and lists each accepted difference.
+
+Every agent and command that a test starts runs the newer code. The test's own process imports the
+release's packages, because its helpers use private names, which may change.
 """
 
 import argparse
@@ -43,19 +46,22 @@ def _export(version, folder):
             shutil.copy(REPOSITORY / name, folder / name)
 
 
-def _build_tree(folder, tests_version, code_version):
+def _build_tree(folder, code_version):
     tree, source = folder / "tree", folder / "source"
-    _export(tests_version, tree)
+    _export(LAST_RELEASE, tree)
     _export(code_version, source)
+    (folder / "released").mkdir()
     for package in PACKAGES:
-        shutil.rmtree(tree / package)
+        (tree / package).rename(folder / "released" / package)
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
     subprocess.run([*pip, "--target", tree, source], check=True)
 
+    # The fork servers preload the newer code by its private names.
+    for forker in (source / "tests/support/programs").rglob("*_forker.py"):
+        shutil.copy(forker, next(tree.glob(f"tests/**/{forker.name}")))
     # Today's rules for records and skips apply to the release's tests too.
-    plugins = tree / "tests/support/plugins"
-    destination = plugins if plugins.exists() else tree / "check_plugins"
-    shutil.copytree(REPOSITORY / "tests/support/plugins", destination, dirs_exist_ok=True)
+    plugins = "tests/support/plugins"
+    shutil.copytree(REPOSITORY / plugins, tree / plugins, dirs_exist_ok=True)
     (folder / "shared").symlink_to(REPOSITORY.parent / "shared")
     # Some of the tests install still older releases from the history.
     (tree / ".git").write_bytes(b"gitdir: " + _git("rev-parse", "--absolute-git-dir"))
@@ -81,19 +87,15 @@ def _selection(tree, version):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
-    parser.add_argument("--tests", choices=COMMITS, default=LAST_RELEASE)
     parser.add_argument("--code", choices=COMMITS, help="default: this checkout")
     options, arguments = parser.parse_known_args()
 
     with tempfile.TemporaryDirectory() as folder:
-        tree = _build_tree(Path(folder), options.tests, options.code)
+        tree = _build_tree(Path(folder), options.code)
         if not any(argument.startswith("tests/") for argument in arguments):
-            arguments += _selection(tree, options.tests)
-        if (tree / "tests/support/plugins").exists():
-            arguments.append("--slow")
-        else:  # before 0.9.0, `slow` marked only the longest of these tests
-            arguments += ["-m", "not slow"]
-            arguments += ["-p", "check_plugins.result_record", "-p", "check_plugins.strict_skips"]
+            arguments += _selection(tree, LAST_RELEASE)
+        # The default import mode would put the tree ahead of the released packages.
+        arguments += ["--slow", "--import-mode=append", "-o", f"pythonpath={folder}/released"]
         command = [sys.executable, "-m", "pytest", *arguments]
         return subprocess.run(command, cwd=tree, check=False).returncode
 

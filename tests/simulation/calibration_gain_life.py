@@ -47,7 +47,8 @@ _LIMIT_RATIO = 0.6
 """Under the budget without a peak, each GPU gets about this fraction of its maximum power limit."""
 _GAIN = re.compile(
     r"- (?:Calibrate|Allow a peak.*?--peak (?P<peak>\d+)W).*? gain "
-    r"(?P<wording>at most|about) (-?\d+) points? of speed(?: \((-?\d+) to (\d+)\))?"
+    r"(?:(?P<wording>at most|about) (-?\d+)|(-?\d+) to (\d+)) points? of speed"
+    r"(?: \((-?\d+) to (\d+)\))?"
 )
 
 
@@ -131,7 +132,7 @@ class ModelRack(BusySite):
             {
                 "command": command,
                 "peak_ratio": found["peak"] and round(int(found["peak"]) / budget_watts, 2),
-                "wording": found["wording"],
+                "wording": found["wording"] or "range",
                 "figures": [int(figure) for figure in found.groups()[2:] if figure],
             }
             for command, outcome in outputs.items()

@@ -33,6 +33,9 @@ def test_printed_gains_hold(model, load):
         points, *stated_range = gain["figures"]
         if gain["wording"] == "at most":
             assert real_points <= points, gain
+        elif gain["wording"] == "range":
+            low, high = gain["figures"]
+            assert low <= real_points <= high, gain
         else:
             assert gain["peak_ratio"] or load == "full", gain
             low, high = stated_range or (points - CAPPED_ERROR_POINTS, points + CAPPED_ERROR_POINTS)

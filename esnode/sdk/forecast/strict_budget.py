@@ -234,9 +234,14 @@ def _peak_gain(peaked: Forecast, strict: Forecast, *, is_error_known: bool) -> S
 
 
 def _between(most: StatedGain, least: StatedGain | None) -> StatedGain:
-    """Join the gains at both ends of a demand that is partly unknown."""
+    """Join the gains at both ends of a demand that is partly unknown.
+
+    Each end is a forecast, so the range also allows for the forecast's error.
+    """
     low, high = sorted((most.points or 0, (least and least.points) or 0))
-    return most if low == high else StatedGain(None, low, high)
+    if low == high:
+        return most
+    return StatedGain(None, max(0, floor(low - _ERROR_POINTS)), ceil(high + _ERROR_POINTS))
 
 
 def _calibration_gain(

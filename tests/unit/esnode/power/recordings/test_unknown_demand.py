@@ -86,7 +86,7 @@ def test_highest_draw_of_a_partly_read_rack_reaches_that_of_a_busy_one(tmp_path,
 def test_gain_of_a_peak_under_recorded_limits_is_a_range(tmp_path):
     advice = " ".join(estimate_of(tmp_path, CAPPED, *OPTIONS)["strict_budget_advice"])
 
-    assert "limits lifted, the recorded load would gain 0 to 18 points of speed." in advice
+    assert "limits lifted, the recorded load would gain 0 to 20 points of speed." in advice
 
 
 @pytest.mark.parametrize(
