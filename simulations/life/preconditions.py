@@ -341,7 +341,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "drain-busy": (_peers, _enforcing, _budget_of(0.4)),
     "crash-migration": (_connected, _job),
     "crowd": (_connected, _vacant),
-    "drain-crowded": (_two_nodes, _connected, _vacant),
+    "drain-crowded": (_peers, _vacant),
     "backfill": (_connected, _vacant),
     "share-gpus": (_connected,),
     "sweep": (_connected, _vacant),
