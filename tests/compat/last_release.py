@@ -26,6 +26,8 @@ from tests.support.harness.agent.agents import REPOSITORY
 
 SETTINGS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
 ACCEPTED_KINDS = ("corrected result", "wording", "private name", "deleted command")
+LAUNCHERS = ("agent_forker.py", "command_forker.py", "faulty_agent.py")
+"""These programs start the newer code by its private names, so they are taken from its tree."""
 
 
 def _git(*words):
@@ -56,9 +58,8 @@ def _build_tree(folder, code_version):
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
     subprocess.run([*pip, "--target", tree, source], check=True)
 
-    # The fork servers preload the newer code by its private names.
-    for forker in (source / "tests/support/programs").rglob("*_forker.py"):
-        shutil.copy(forker, next(tree.glob(f"tests/**/{forker.name}")))
+    for name in LAUNCHERS:
+        shutil.copy(source / "tests/support/programs" / name, tree / "tests/support/programs")
     # Today's rules for records and skips apply to the release's tests too.
     plugins = "tests/support/plugins"
     shutil.copytree(REPOSITORY / plugins, tree / plugins, dirs_exist_ok=True)

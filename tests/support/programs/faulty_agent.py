@@ -12,10 +12,6 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from esnode.cli import main
-from esnode.jobs.model.journal import JobJournal
-from esnode.jobs.model.records import AnyRecord
-
 FAULT = "fault"
 
 
@@ -30,35 +26,42 @@ def arm(jobs_folder: Path, kind: str, when: str) -> Path:
     return path
 
 
-class DyingJournal(JobJournal):
-    """A job journal that kills the agent before or after the chosen record."""
-
-    async def add_made(self, make: Callable[[], Sequence[AnyRecord]]) -> None:
-        """Write the records, and kill the agent if the armed fault matches one of them."""
-        path = self.folder / FAULT
-        kind, _, when = path.read_text().partition(" ") if path.exists() else ("", "", "")
-        is_due = False
-
-        def looked_at() -> Sequence[AnyRecord]:
-            nonlocal is_due
-            records = make()
-            is_due = any(record.kind == kind for record in records)
-            if is_due and when == "before":
-                self._die(path)
-            return records
-
-        await JobJournal.add_made(self, looked_at)
-        if is_due:
-            self._die(path)
-
-    def _die(self, path: Path) -> None:
-        path.unlink()
-        os.kill(os.getpid(), signal.SIGKILL)
-
-
-if __name__ == "__main__":
+def run_agent() -> None:
+    # The last release's tests import `arm` from here, in a process that lacks these modules.
     import esnode.agent.assembly.workloads
+    from esnode.cli import main
+    from esnode.jobs.model.journal import JobJournal
+    from esnode.jobs.model.records import AnyRecord
+
+    class DyingJournal(JobJournal):
+        """A job journal that kills the agent before or after the chosen record."""
+
+        async def add_made(self, make: Callable[[], Sequence[AnyRecord]]) -> None:
+            """Write the records, and kill the agent if the armed fault matches one of them."""
+            path = self.folder / FAULT
+            kind, _, when = path.read_text().partition(" ") if path.exists() else ("", "", "")
+            is_due = False
+
+            def looked_at() -> Sequence[AnyRecord]:
+                nonlocal is_due
+                records = make()
+                is_due = any(record.kind == kind for record in records)
+                if is_due and when == "before":
+                    self._die(path)
+                return records
+
+            await JobJournal.add_made(self, looked_at)
+            if is_due:
+                self._die(path)
+
+        def _die(self, path: Path) -> None:
+            path.unlink()
+            os.kill(os.getpid(), signal.SIGKILL)
 
     esnode.agent.assembly.workloads.JobJournal = DyingJournal  # type: ignore[misc]
     sys.argv = ["esnode", *sys.argv[4:]]
     main()
+
+
+if __name__ == "__main__":
+    run_agent()
