@@ -26,6 +26,7 @@ from tests.support.harness.control.scheduler_agents import (
     cool,
     half_upgraded_driver,
     overheat,
+    status,
     wait_for_job,
     wait_for_text,
 )
@@ -166,8 +167,14 @@ def test_comment_limits_the_gpu_until_the_job_ends_even_with_slurm_down(slurm, t
 
     slurm.stop("slurmctld")
     with lone_agent(slurm, tmp_path, "--control-scheduler=observe") as agent:
-        wait_for_text(agent, "Slurm is unavailable")
-        wait_for_text(agent, "own power limit 450 W per GPU")
+        # Until Slurm has stated its `PrivateData`, only the control socket serves these texts.
+        wait_until(lambda: status(agent)["error"], seconds=90, why="a failed poll")
+        assert "Slurm is unavailable" in esnode(agent, "scheduler", code=1)
+        wait_until(
+            lambda: "own power limit 450 W per GPU" in esnode(agent, "why", job),
+            seconds=90,
+            why="the job's limit",
+        )
         assert "lifted" not in esnode(agent, "why", job)
         assert limits_once_read(agent) == [450, 700]
         (slurm.folder / "done").touch()
@@ -279,7 +286,11 @@ def test_a_whole_rack_overheating_drains_one_node_and_an_operator_may_drain_more
     rack.agents[first].end(signal.SIGKILL)
     wait_for_text(rack.agents[second], f"{first} (no reply)")
     assert drained() == [first]
-    rack.run("cluster", "drain", second, on=third)
+    # The load that heats the GPU belongs to no job, so the node does not become empty.
+    progress = rack.run(
+        "cluster", "drain", second, "--wait=15s", on=third, code=1, with_stderr=True
+    )
+    assert "in use outside esnode" in progress
     assert set(drained()) == {first, second}
 
 
