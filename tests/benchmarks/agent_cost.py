@@ -1,8 +1,8 @@
 """`python -m tests.benchmarks.agent_cost [monitoring] [rack] [row] [--seconds 120]`.
 
-Compares the agent with 0.7.0, node_exporter and nvitop-exporter, side by side. Everything reads
-eight idle H100s from the stand-in NVML library, with default settings, and is scraped every 5 s
-with gzip. The agent in a row has simulated GPUs, among 399 stand-in members.
+Compares the agent with the last release, node_exporter and nvitop-exporter, side by side.
+Everything reads eight idle H100s from the stand-in NVML library, with default settings, and is
+scraped every 5 s with gzip. The agent in a row has simulated GPUs, among 399 stand-in members.
 """
 
 import argparse
@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from esnode import __version__
 from tests.benchmarks.large_site.site import Site
 from tests.benchmarks.measuring import cpu_seconds, memory_mib
-from tests.compat.release import install
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agent.agents import (
     REPOSITORY,
@@ -155,7 +155,7 @@ def main():
     # The release is not in the agents' working directory, from which all of them would import it.
     with tempfile.TemporaryDirectory() as name, tempfile.TemporaryDirectory() as release:
         folder = Path(name)
-        checkouts = {"old": install(Path(release), "0.7.0").path, "new": REPOSITORY}
+        checkouts = {"old": install(Path(release), LAST_RELEASE).path, "new": REPOSITORY}
         with ExitStack() as stack:
             groups = {}
             if "row" in options.parts:
@@ -173,15 +173,12 @@ def main():
             print_ratio(
                 "NVML calls / nvitop-exporter", costs["counted, new"].calls_per_second, calls, 2
             )
-            print_ratio(
-                "memory / 0.7.0", new.resident_mib, costs["monitoring, old"].resident_mib, 0.85
-            )
-        if new := costs.get("rack, new"):
-            print_ratio(
-                "CPU in a rack / 0.7.0", new.core_ratio, costs["rack, old"].core_ratio, 0.85
-            )
-        if new := costs.get("row, new"):
-            print_ratio("CPU in a row / 0.7.0", new.core_ratio, costs["row, old"].core_ratio, 1)
+            old = costs["monitoring, old"]
+            print_ratio(f"memory / {LAST_RELEASE}", new.resident_mib, old.resident_mib, 1)
+        for part in ("rack", "row"):
+            if new := costs.get(f"{part}, new"):
+                old = costs[f"{part}, old"]
+                print_ratio(f"CPU in a {part} / {LAST_RELEASE}", new.core_ratio, old.core_ratio, 1)
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
 """`python -m tests.benchmarks.driver_load`: real agents on the stand-in NVML library.
 
-`cost` compares the NVML calls and CPU time with those of release 0.4.0, under a budget and a steady
-load. `defects FOLDER` runs 70 s of four recorded workloads, with a slow disk or a slow driver on
-every node.
+`cost` compares the NVML calls and CPU time with those of the last release, under a budget and a
+steady load. `defects FOLDER` runs 70 s of four recorded workloads, with a slow disk or a slow
+driver on every node.
 """
 
 import argparse
@@ -16,7 +16,7 @@ from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import read_demand_trace, write_demand_trace
 from simulations.replay import demand, demand_score
 from tests.benchmarks.measuring import cpu_seconds
-from tests.compat.release import install
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.harness.agent.agents import REPOSITORY
 from tests.support.harness.power.nvml_racks import NvmlRack, SteadyRack
 
@@ -39,7 +39,7 @@ def totals(rack):
 
 
 def measure_cost(folder, stack, seconds):
-    checkouts = {"old": install(folder, "0.4.0").path, "new": REPOSITORY}
+    checkouts = {"old": install(folder, LAST_RELEASE).path, "new": REPOSITORY}
     racks = [SteadyRack(folder / name, stack, checkout=path) for name, path in checkouts.items()]
     for rack in racks:
         rack.form()

@@ -1,7 +1,7 @@
 """`python -m tests.benchmarks.rack_cpu [SECONDS]`: an agent's CPU under a rack budget.
 
-A rack of this version and a rack of 0.3.0 run side by side. Each has three nodes of eight GPUs,
-of which two nodes are busy and capped.
+A rack of this version and a rack of the last release run side by side. Each has three nodes of
+eight GPUs, of which two nodes are busy and capped.
 """
 
 import sys
@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.benchmarks.measuring import cpu_seconds
-from tests.compat.release import install
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.harness.agent.agents import REPOSITORY
 from tests.support.harness.power.power_racks import PowerRack
 
@@ -55,9 +55,9 @@ def compare(baseline, seconds, *, flags=(), busy_count=0):
 def main():
     seconds = float(sys.argv[1]) if sys.argv[1:] else 120
     with tempfile.TemporaryDirectory() as name:
-        release = install(Path(name), "0.3.0")
+        release = install(Path(name), LAST_RELEASE)
         old, new = compare(release.path, seconds, flags=EIGHT_GPUS, busy_count=2)
-    print(f"CPU per agent: 0.3.0 {old:.2%}, now {new:.2%}, ratio {new / old:.2f} (target: 0.75)")
+    print(f"CPU per agent: {LAST_RELEASE} {old:.2%}, now {new:.2%}, ratio {new / old:.2f}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`python -m tests.benchmarks.reactions`: how soon an agent reacts, side by side with 0.7.0.
+"""`python -m tests.benchmarks.reactions`: how soon an agent reacts, beside the last release.
 
 Agents read the stand-in NVML library. Faults and loads begin at times that are spread evenly over
 the agent's period, so that a mean does not depend on when the agent started.
@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import fmean
 
 from tests.benchmarks.agent_cost import SCRAPE_SECONDS, WARM_UP_SECONDS, start_agent
-from tests.compat.release import install
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.fakes.nvml_library.library import uuid_of
 from tests.support.harness.agent.agents import REPOSITORY, ask, run_esnode
 from tests.support.harness.power.nvml_racks import SteadyRack
@@ -135,7 +135,7 @@ def rack_reactions(folder, checkout):
 
 def print_times(what, before, after):
     print(
-        f"{what}: mean {fmean(after):.2f} s (0.7.0: {fmean(before):.2f}), "
+        f"{what}: mean {fmean(after):.2f} s ({LAST_RELEASE}: {fmean(before):.2f}), "
         f"longest {max(after):.2f} s ({max(before):.2f})",
         flush=True,
     )
@@ -159,7 +159,7 @@ def compare_job_starts(folder, checkouts):
 def main():
     with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(4) as pool:
         # Not in the agents' working directory, from which all of them would import it.
-        release = install(Path(tempfile.mkdtemp(dir=name)), "0.7.0")
+        release = install(Path(tempfile.mkdtemp(dir=name)), LAST_RELEASE)
         checkouts = (release.path, REPOSITORY)
         runs = [
             [pool.submit(part, Path(tempfile.mkdtemp(dir=name)), path) for path in checkouts]

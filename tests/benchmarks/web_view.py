@@ -10,7 +10,6 @@ import argparse
 import http.client
 import itertools
 import statistics
-import subprocess
 import sys
 import tempfile
 import threading
@@ -139,14 +138,7 @@ def measure_unwatched(baseline, seconds):
         time.sleep(seconds)
         for name, agent in agents.items():
             percent = 100 * (cpu_seconds(agent) - before[name]) / seconds
-            program = "import sys, esnode.agent.node; print(len(sys.modules))"
-            modules = int(
-                subprocess.check_output([sys.executable, "-c", program], cwd=checkouts[name])
-            )
-            print(
-                f"{name}: {percent:.2f}% of a core, {agent.resident_mib():.1f} MiB, "
-                f"{modules} modules"
-            )
+            print(f"{name}: {percent:.2f}% of a core, {agent.resident_mib():.1f} MiB")
 
 
 def main():
