@@ -156,7 +156,8 @@ def _bash_traps(pid: int) -> frozenset[int]:
         text = (folder / "cmdline").read_bytes()
         if (folder / "fd/255").is_file():  # where bash keeps its script open
             with (folder / "fd/255").open("rb") as script:
-                text += script.read(_SCRIPT_BYTES_MAX)
+                # A comment such as `#SBATCH --signal=USR1@90` sets no trap.
+                text += re.sub(rb"(?m)^[ \t]*#.*", b"", script.read(_SCRIPT_BYTES_MAX))
     except OSError:
         return frozenset()
     words = set(re.findall(r"(?:SIG)?(\w+)", text.decode(errors="replace").upper()))

@@ -110,6 +110,27 @@ def test_trap_runs_after_the_save(jobs, trap, style):
 
 
 @pytest.mark.parametrize("style", ["hook", "signal"])
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize("comment", ["", "#SBATCH --signal=SIGUSR1@90"])
+def test_exit_trap_sees_143_if_the_stop_signal_is_trapped(jobs, tmp_path, comment, shell, style):
+    training, script = tmp_path / "train.py", tmp_path / "run.sh"
+    training.write_text(TRAINING)
+    script.write_text(
+        f"{comment}\ntrap 'exit 143' TERM; trap 'echo $? >code; cp -r out copy' EXIT\n"
+        f"{shlex.join([sys.executable, str(training), style])}; {NEXT}\n"
+    )
+    job = start(jobs, f"exec {shell} {shlex.quote(str(script))}", style)
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    jobs.wait_for_end(job)
+    assert "published" not in jobs.output(job)
+    assert jobs.path(job, "work/code").read_text() == "143\n"
+    assert jobs.path(job, "work/copy/last.pt").read_text() == "weights\n"
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
 def test_xargs_starts_no_further_run_after_a_save_for_a_stop(jobs, style):
     job = start(jobs, 'exec xargs -n 1 "$@" <<< "first second"', style)
     save(jobs, job)
