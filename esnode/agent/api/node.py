@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 
 import trio
 
+from cluster.status.conditions import ConditionKind
 from esnode import __version__
 from esnode.agent.api.auth import AuthMiddleware, AuthPolicy
 from esnode.agent.api.cluster import add_cluster_routes
@@ -19,6 +20,7 @@ from esnode.agent.api.responses import error_response, json_response
 from esnode.agent.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.agent.api.status import is_healthy
 from esnode.agent.api.web import App, HTTPException, Request, Response, event_stream
+from esnode.agent.config_keeper import CONFIG_PART
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
 from esnode.jobs.manager import WorkloadManager
@@ -44,7 +46,7 @@ INDEX = f"""esnode {__version__}
 /status       the node as JSON (also /v1/status)
 /events       the same as a stream of server-sent events
 /healthz      liveness
-/readyz       readiness: the data is fresh (?gate=1: and the power gate is open)
+/readyz       readiness: valid settings, fresh data (?gate=1: and an open power gate)
 /v1/cluster   every rack and node (?view=all queries every node)
 /v1/racks/ID  one rack (/v1/racks/ID/power: its budget and its slots)
 /v1/power     this node's cap, and the power of its rack
@@ -136,7 +138,7 @@ def _awaits_gpus(snapshot: Snapshot) -> bool:
 
 def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | None) -> None:
     """Add `/healthz`, which checks that the agent still ticks, and `/readyz`, which checks that its
-    readings are fresh.
+    settings are valid and its readings fresh.
     """
 
     @app.get("/healthz")
@@ -151,6 +153,9 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
 
     @app.get("/readyz")
     async def readyz(request: Request) -> Response:
+        # A rolling update must stop at the first node that rejects its new settings.
+        if snapshots.latest and (mistake := _config_mistake(snapshots.latest)):
+            return json_response(Readiness(status="invalid-config", reason=mistake), 503)
         stale = stale_sources(snapshots.latest) if snapshots.latest else ["agent"]
         if stale:
             return json_response(Readiness(status="stale", stale=stale), 503)
@@ -163,6 +168,14 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
         return json_response(
             Readiness(status="ok", healthy=is_healthy(latest.snapshot, latest.conditions)), 200
         )
+
+
+def _config_mistake(cached: CachedSnapshot) -> str:
+    """Return why the agent runs with its last valid settings; empty if it does not."""
+    for condition in cached.conditions:
+        if (condition.kind, condition.subject) == (ConditionKind.SERVICE_UNAVAILABLE, CONFIG_PART):
+            return condition.message
+    return ""
 
 
 def _explain_problems(app: App) -> None:

@@ -12,7 +12,7 @@ class Liveness(TypedDict):
 
 
 class Readiness(TypedDict):
-    """`status` is `ok`, `stale` or `gate-closed`."""
+    """`status` is `ok`, `invalid-config`, `stale` or `gate-closed`."""
 
     status: str
     healthy: NotRequired[bool]

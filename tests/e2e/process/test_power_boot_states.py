@@ -435,7 +435,15 @@ def test_node_is_capped_although_its_configuration_is_invalid(rack: PowerRack, m
 
     rack.start(NODE, ESNODE_CONFIG="broken.toml")
 
+    def is_mistake_reported():
+        # One ready answer would let a rolling update continue with the next node.
+        answer = rack.agents[NODE].get("/readyz?gate=1")
+        assert answer.status == 503
+        return answer.json()["status"] == "invalid-config"
+
+    wait_until(is_mistake_reported, seconds=60, why="the readiness check names the mistake")
     wait_recovered(rack)
+    assert is_mistake_reported()
     assert not is_lowest(rack)
     for command in ("status", "diagnostics"):
         output = " ".join(rack.run(command, on=NODE, code=1).split())

@@ -89,3 +89,14 @@
       delay: 2
       changed_when: false
       when: not ansible_check_mode
+
+    # Under a budget, an agent answers a mistake by running with its last valid settings.
+    - name: Check that the agent has accepted its settings
+      ansible.builtin.command: "{{ esnode_bin }} status --json"
+      register: esnode_health
+      failed_when: >-
+        (esnode_health.stdout | from_json).conditions
+        | selectattr('kind', '==', 'service_unavailable')
+        | selectattr('subject', '==', 'configuration') | list | length > 0
+      changed_when: false
+      when: not ansible_check_mode
