@@ -1,6 +1,6 @@
-"""Running an old release's tests against newer code detects a change in behaviour.
+"""Running the last release's tests against newer code detects a change in behaviour.
 
-Here, the tests of 0.7.0 notice that 0.8.0 changed a job's working directory.
+One of those tests expects the release's own version number from a command that it starts.
 """
 
 import subprocess
@@ -8,24 +8,26 @@ import sys
 
 import pytest
 
-from tests.compat.release import install
+from esnode import __version__
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.harness.agent.agents import REPOSITORY
 
-PRIVATE_DIRECTORY = (
-    "tests/e2e/process/test_job_outcomes.py"
-    "::test_job_show_names_the_private_directory_and_hides_a_secret"
-)
+EXPECTS_ITS_VERSION = "tests/e2e/process/test_core_command.py::test_commands_work_as_in_esnode"
+
+
+def run_released_test(*options):
+    command = [sys.executable, "-m", "tests.compat.last_release", *options, EXPECTS_ITS_VERSION]
+    return subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("code", "result"), [("0.7.0", "1 passed"), ("0.8.0", "'/work (private'")])
-def test_tests_of_0_7_0_find_the_working_directory_of_0_8_0(tmp_path, code, result):
-    install(tmp_path, "0.7.0")  # skips without the history
-    command = [sys.executable, "-m", "tests.compat.last_release", "--tests=0.7.0", f"--code={code}"]
+def test_released_test_passes_with_its_own_code_and_notices_this_checkout(tmp_path):
+    install(tmp_path, LAST_RELEASE)  # skips without the history
 
-    done = subprocess.run(
-        [*command, PRIVATE_DIRECTORY], cwd=REPOSITORY, capture_output=True, text=True, check=False
-    )
+    released = run_released_test(f"--code={LAST_RELEASE}")
+    current = run_released_test()
 
-    assert done.returncode == (code == "0.8.0"), done.stdout + done.stderr
-    assert result in done.stdout
+    assert released.returncode == 0, released.stdout + released.stderr
+    assert "1 passed" in released.stdout
+    assert current.returncode == 1, current.stdout + current.stderr
+    assert __version__ in current.stdout

@@ -65,7 +65,7 @@ def test_alert_on_a_peer_gives_the_line_and_the_cluster_is_healthy_again(tmp_pat
             return rack.run("cluster", "alerts", on=asked, code=code)
 
         eventually(lambda: alerts(1))
-        assert f"esnode.toml on {faulty}" in alerts(1)
+        assert f"On {faulty}:\n  ignore_conditions = " in alerts(1)
         page = rack.agents[asked].get("/", Accept="text/html").text
         assert f"prints on {faulty}" in page  # the web view reads only gossip
         follow_advice(rack.agents[faulty], alerts(1))
