@@ -11,6 +11,7 @@ from simulations.life.server import Server
 
 _ORDERS = ("systemd", "offline", "term-first", "together", "jobs-first", "cut-short")
 _HOUR_SECONDS = 3600
+_RIVALS = ("waiting", "urgent")
 
 
 def shut_down(life: Cluster, server: Server, order: str = "systemd") -> None:
@@ -140,12 +141,20 @@ def interrupt(life: Cluster, job: str, during: str, fault: str, seconds: float) 
         _reboot(life, server, fault)
 
 
-@operation("job-faults", 2, job=JOBS, rival=("waiting", "urgent"))
+@operation("job-faults", 2, job=JOBS, rival=_RIVALS)
 def contend(life: Cluster, job: str, rival: str) -> None:
     """Submit a job that needs all GPUs of a job's server. An urgent one preempts."""
     server, _ = life.process(job)
     _submit_rival(life, life.running(server.name), rival)
     wait(life, 4 if rival == "urgent" else 0)
+
+
+@operation("job-faults", 0)
+def finish_rivals(life: Cluster) -> None:
+    """Let the running jobs of `contend` succeed, so that a later operation finds idle nodes."""
+    for rival in _RIVALS:
+        with suppress(Skip):
+            operations.finish(life, rival)
 
 
 def _submit_rival(life: Cluster, server: Server, rival: str) -> None:

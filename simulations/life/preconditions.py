@@ -130,9 +130,9 @@ def _fallback(life: Cluster, arguments: _Arguments) -> _Steps:
 
 def _site(life: Cluster, arguments: _Arguments) -> _Steps:
     apply = f"apply-site {arguments['node']} together 0.6 0.7 15"
-    if not life.domains:
+    if "site:main" not in life.domains:  # a busway is a domain too
         yield apply
-    if not life.domains:  # `site apply` refuses to remove a fallback that is in force
+    if "site:main" not in life.domains:  # `site apply` refuses to remove an active fallback
         for name in {server.rack: name for name, server in life.servers.items()}.values():
             yield f"remove-fallback {name}"
         yield apply
@@ -194,6 +194,19 @@ def _vacant(life: Cluster, arguments: _Arguments) -> _Steps:
         if server.hardware.background_ratio:
             yield f"load {name} 0.0"
     yield "wait 3"
+
+
+def _jobless(life: Cluster, arguments: _Arguments) -> _Steps:
+    """Every node takes jobs, and has none."""
+    node = arguments["node"]
+    if life.unrecovered:
+        yield f"recover {node}"
+    yield from [f"undrain {drained} {node}" for drained in sorted(life.expected.drained)]
+    for _ in JOBS:  # the end of a job can start a queued one
+        yield "finish-rivals"
+        yield from _vacant(life, arguments)
+        if not any(server.hardware.running for server in life.servers.values()):
+            break
 
 
 def _budget_of(ratio: float) -> Callable[[Cluster, _Arguments], _Steps]:
@@ -345,6 +358,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "backfill": (_connected, _vacant),
     "share-gpus": (_connected,),
     "sweep": (_connected, _vacant),
+    **dict.fromkeys(("pipeline", "limited-sweep"), (_connected, _jobless)),
     "fork": (_budget, _two_nodes, _connected),
     "fork-budget": (_peers, _budget, _connected),
     "handover": (_peers, _no_budget),
