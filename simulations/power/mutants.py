@@ -190,9 +190,9 @@ def _lazy_site(count: int, seed: int, **options: object) -> Site:
 
     def make(**given: object) -> RackPower:
         power = LazyPower(**given)  # type: ignore[arg-type]  # passed on as they come
-        own = given["own"]
-        assert isinstance(own, NodeId)
-        power.late = late.setdefault(own, _Late({}))
+        own_id = given["own_id"]
+        assert isinstance(own_id, NodeId)
+        power.late = late.setdefault(own_id, _Late({}))
         return power
 
     return Site(count, seed, make=make, **options)  # type: ignore[arg-type]  # the same
