@@ -306,6 +306,18 @@ def _faultless(life: Cluster, arguments: _Arguments) -> _Steps:
         yield f"node-meter {node} ok"
 
 
+def _healthy(life: Cluster, arguments: _Arguments) -> _Steps:
+    """Prefers a node without defects and faulty GPUs, and repairs none."""
+    healthy = [
+        name
+        for name, server in life.servers.items()
+        if not (server.hardware.defects.active or any(gpu.faults for gpu in server.hardware.gpus))
+    ]
+    if healthy and arguments["node"] not in healthy:
+        arguments["node"] = healthy[0]
+    yield from ()
+
+
 def _changed_meter(life: Cluster, arguments: _Arguments) -> _Steps:
     """Breaks a meter that works, and repairs one that is lost, on a node without other faults."""
     faults = {name: server.hardware.gpus[-1].faults for name, server in life.servers.items()}
@@ -347,7 +359,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(("finish", "migrate"), (_running, _job)),
     **dict.fromkeys(_ON_A_JOB, (_running, _named_job)),
     "lose-gpu": (_running, _budget),
-    "second-writer": (_running, _enforcing, _budget),
+    "second-writer": (_healthy, _running, _enforcing, _budget),
     **dict.fromkeys(_SLOW_FAULTS, (_running, _enforcing, _budget_of(0.4))),
     "miss-cut": (_peers, _enforcing, _budget_of(0.7)),
     "wake": (_peers, _idle, _enforcing, _budget_of(0.7)),
