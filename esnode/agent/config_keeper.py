@@ -15,8 +15,6 @@ from esnode.base.state_file import StateFile
 from esnode.config import LoadedConfig
 from esnode.power.node.controller import PowerController
 
-CONFIG_PART = "configuration"
-"""The subject of the condition that reports an invalid configuration."""
 _CHECK_SECONDS = 1.0
 
 

@@ -20,7 +20,6 @@ from esnode.agent.api.responses import error_response, json_response
 from esnode.agent.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.agent.api.status import is_healthy
 from esnode.agent.api.web import App, HTTPException, Request, Response, event_stream
-from esnode.agent.config_keeper import CONFIG_PART
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
 from esnode.jobs.manager import WorkloadManager
@@ -173,7 +172,8 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
 def _config_mistake(cached: CachedSnapshot) -> str:
     """Return why the agent runs with its last valid settings; empty if it does not."""
     for condition in cached.conditions:
-        if (condition.kind, condition.subject) == (ConditionKind.SERVICE_UNAVAILABLE, CONFIG_PART):
+        is_failed_part = condition.kind == ConditionKind.SERVICE_UNAVAILABLE
+        if is_failed_part and condition.subject == "configuration":
             return condition.message
     return ""
 

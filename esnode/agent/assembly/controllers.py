@@ -16,7 +16,7 @@ from esnode.agent import telemetry_only
 from esnode.agent.assembly.components import Components
 from esnode.agent.assembly.kubernetes import make_kubernetes_controllers
 from esnode.agent.assembly.observations import node_conditions, observe_power
-from esnode.agent.config_keeper import CONFIG_PART, ConfigKeeper
+from esnode.agent.config_keeper import ConfigKeeper
 from esnode.agent.controller import Controller
 from esnode.agent.hardware_decline import DeclineMonitor
 from esnode.agent.reboots import RebootMonitor
@@ -56,7 +56,7 @@ def make_controllers(
             status=lambda: cluster_stats(components.cluster),
             problem=components.cluster.start_problem,
         ),
-        CONFIG_PART: advisory(run=keeper.run, problem=keeper.problem),
+        "configuration": advisory(run=keeper.run, problem=keeper.problem),
         **_optional_controllers(components),
     }
     if not system.IS_LINUX:
