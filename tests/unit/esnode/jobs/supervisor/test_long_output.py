@@ -12,6 +12,9 @@ from esnode.jobs.process.output import read_output
 from esnode.jobs.supervisor import long_output as _long_output
 from esnode.jobs.supervisor.output import RotatingLog
 
+# These tests fork in pytest's process, which has threads. The child takes none of their locks.
+pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+
 OWNER = Owner(uid=os.geteuid(), gid=os.getegid())
 FILE_BYTES = 1000
 MARK = re.compile(r"\n?--- esnode: ([\d,]+) bytes of output were deleted here: (.*) ---\n")
