@@ -81,7 +81,7 @@ def test_domains_follow_their_parts_and_know_their_racks():
 def test_supplied_sites_are_parsed():
     paths = sorted((REPOSITORY.parent / "shared/fixtures/site").glob("*.toml"))
     if not paths:
-        pytest.skip("the supplied site files are not beside the repository")
+        pytest.skip("the supplied site files are not beside this checkout")
     for path in paths:
         tables, site = tomllib.loads(path.read_text()), load_site(path)
 
