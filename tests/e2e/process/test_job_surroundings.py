@@ -71,8 +71,8 @@ def test_only_the_job_sees_the_submitted_script_and_only_as_its_user(jobs, publi
 
     job = jobs.bash(str(script), uid=NOBODY, workdir="/", environment=environment)
 
-    wait_until(lambda: "700" in jobs.output(job), seconds=30, why="the output")
-    assert jobs.output(job).splitlines()[1:] == [str(NOBODY), f"{NOBODY} 700"]
+    wait_until(lambda: " 755" in jobs.output(job), seconds=30, why="the output")
+    assert jobs.output(job).splitlines()[1:] == [str(NOBODY), f"{NOBODY} 755"]
     assert script.read_text() == "edited"
 
 

@@ -168,7 +168,8 @@ def test_training_saves_in_a_script_that_an_interactive_bash_has_started(jobs, s
     jobs.path(job, "work/slow").touch()
     jobs.adapter.checkpoint(job)
     jobs.wait_for_output(job, "saving")
-    assert is_suspended(jobs.main_pid(job))
+    # A process shows as stopped only once the kernel has scheduled it after the signal.
+    wait_until(lambda: is_suspended(jobs.main_pid(job)), seconds=60, why="the suspended shell")
     jobs.path(job, "work/slow").unlink()
     wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
 
