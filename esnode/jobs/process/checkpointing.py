@@ -28,7 +28,13 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.model.outcome import CheckpointOutcome
 from esnode.jobs.process import launch, processes
 from esnode.jobs.process.containers.container import Container
-from esnode.jobs.process.shell_hold import ShellHold, have_crashed, is_crash, plan_hold
+from esnode.jobs.process.shell_hold import (
+    ShellHold,
+    have_crashed,
+    is_crash,
+    plan_hold,
+    wait_until_suspended,
+)
 from esnode.jobs.process.signal_handlers import JobProcess, flatten, process_tree, recipients
 from esnode.jobs.process.training_hook import is_in_loop, progress_of
 
@@ -191,6 +197,7 @@ class Checkpointer:
         self._answered_unix_seconds = None
         if hold:
             self._send(hold.shells, signal.SIGSTOP)
+            wait_until_suspended(hold)
 
     def _store(self, request: _Request, **changes: object) -> None:
         self._request = msgspec.structs.replace(request, **changes)

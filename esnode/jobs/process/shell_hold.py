@@ -10,10 +10,12 @@ A *saver* is a process that is asked to save. `make` and `xargs` count as shells
 
 import os
 import signal
+import time
 from collections.abc import Collection, Iterator, Sequence
 
 import msgspec
 
+from esnode.base.clock import monotonic_seconds
 from esnode.jobs.process.processes import PROC
 from esnode.jobs.process.signal_handlers import JobProcess, flatten
 from esnode.jobs.supervisor.processes import EnvironmentReader
@@ -23,6 +25,8 @@ from esnode.jobs.supervisor.roles import ProcessRoles
 _STATE = 0
 _START_TICKS = 19
 _WAIT_STATUS = 49
+_SUSPEND_SECONDS = 2.0
+_POLL_SECONDS = 0.005
 
 
 class ShellHold(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,6 +71,21 @@ def _ancestors(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> Itera
             yield from _ancestors(process.children, saver_pids)
 
 
+def wait_until_suspended(hold: ShellHold) -> None:
+    """Wait briefly until SIGSTOP has reached the shells.
+
+    The signal takes effect only when a shell next runs. If its saver has exited by then, the shell
+    first collects the exit code, which `have_crashed` needs.
+    """
+    deadline = monotonic_seconds() + _SUSPEND_SECONDS
+    for pid, ticks in hold.shells:
+        while monotonic_seconds() < deadline:
+            fields = _stat_fields(pid, ticks)
+            if fields is None or fields[_STATE] in (b"T", b"t", b"Z"):
+                break
+            time.sleep(_POLL_SECONDS)
+
+
 def have_crashed(savers: Sequence[tuple[int, int]]) -> bool | None:
     """Return whether one of these exited savers has crashed; None if that is unknown.
 
@@ -85,10 +104,19 @@ def is_crash(exit_code: int) -> bool:
 
 
 def _zombie_exit_code(pid: int, ticks: int) -> int | None:
+    fields = _stat_fields(pid, ticks)
+    if fields is None or fields[_STATE] != b"Z":
+        return None
+    try:
+        return os.waitstatus_to_exitcode(int(fields[_WAIT_STATUS]))
+    except (IndexError, ValueError):
+        return None
+
+
+def _stat_fields(pid: int, ticks: int) -> list[bytes] | None:
+    """Return the fields of /proc/PID/stat after the name; None if the process is gone."""
     try:
         fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
-        if fields[_STATE] != b"Z" or int(fields[_START_TICKS]) != ticks:
-            return None
-        return os.waitstatus_to_exitcode(int(fields[_WAIT_STATUS]))
+        return fields if int(fields[_START_TICKS]) == ticks else None
     except (OSError, IndexError, ValueError):
         return None
