@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from cluster.base.structs import replace
-from esnode.jobs.hook import STATE_FOLDER
+from esnode.jobs.hook import STATE_FOLDER, read_reports
 from esnode.jobs.hook.esnode_hook.formats import RESUME_SCHEMA
 from esnode.jobs.model.records import Result
 from tests.support.harness.agent.agents import wait_until
@@ -72,6 +72,36 @@ def test_stop_waits_for_the_slowest_training(jobs, pair):
     outcome = jobs.wait_for_end(pair).checkpoint
     assert "other saved" in jobs.output(pair)
     assert (outcome.caused_exit, outcome.is_saved) == (True, True)
+
+
+def test_hook_folder_stays_in_place_until_the_last_training_has_left(jobs):
+    # A framework's training records its next batch between its answer and its exit.
+    lingering = LOOP.replace(
+        "for step in",
+        """
+def linger():
+    while name == "other" and not os.path.exists("leave"):
+        time.sleep(0.02)
+
+import esnode_hook.plain_loop
+esnode_hook.plain_loop._attach().responder.before_exit = linger
+for step in""",
+    )
+    fields = {"checkpoint": {"class": "app", "path": "out"}, "instrument": True}
+    job = jobs.start("bash", "-c", PAIR, sys.executable, lingering, **fields)
+    for name in ("quick", "other"):
+        jobs.wait_for_output(job, f"{name} trains")
+
+    def alive_count():
+        return sum(one.is_alive for one in read_reports(jobs.path(job, "hook-reports")).values())
+
+    jobs.adapter.checkpoint(job)
+
+    wait_until(lambda: alive_count() == 1, seconds=60, why="the exit of the quick one")
+    assert not jobs.path(job, f"work/out/{STATE_FOLDER}").exists()
+    jobs.path(job, "work/leave").touch()
+    wait_until(lambda: alive_count() == 0, seconds=60, why="the exit of the other")
+    assert jobs.path(job, f"work/out/{STATE_FOLDER}").exists()
 
 
 def test_training_that_is_killed_before_it_answers_is_a_loss(jobs, pair):

@@ -191,14 +191,21 @@ class Responder:
             self.before_exit()
         self.status.close()
         self.status.update(state="exited", reason=None)
-        # `esnode instrument` does this later, because other commands of a Slurm job may still be
-        # saving.
-        if self.ranks.is_first and not os.environ.get(environment.LAUNCHER_FOLDER):
+        if self.ranks.is_first and self._is_last_to_save():
             state_folder.put_back(self.settings.checkpoint_folder, self.settings.job_id)
         with contextlib.suppress(Exception):
             self.ranks.gather(None)  # a launcher kills all ranks when the first one exits
         self.ranks.close()
         leave()
+
+    def _is_last_to_save(self) -> bool:
+        """Return whether no other training of the job still writes to the hook's folder."""
+        if os.environ.get(environment.LAUNCHER_FOLDER):
+            return False  # other commands of a Slurm job may; `esnode instrument` waits for them
+        return not any(
+            report.is_alive and report.state == "training" and report.fields.get("is_first_rank")
+            for report in process_reports.read_reports(self.settings.report_folder)
+        )
 
     def _request(self) -> Request | None:
         path = self.settings.request_file
