@@ -32,6 +32,7 @@ from esnode.jobs.process.shell_hold import (
     ShellHold,
     have_crashed,
     is_crash,
+    make_room_for_output,
     plan_hold,
     wait_until_suspended,
 )
@@ -104,6 +105,7 @@ class Checkpointer:
         self._container = container
         self._job = job
         self._spec = job.spec
+        self._stop_signal = signal.Signals[f"SIG{job.spec.stop_signal}"]
         self._folder = folder
         workdir = Path(job.spec.workdir or folder / launch.WORK)
         self._ready = workdir / job.spec.checkpoint_ready
@@ -125,6 +127,8 @@ class Checkpointer:
         """Ask the hook, or else signal the processes that handle the checkpoint signal."""
         if self._is_in_flight(state, keep_running=keep_running):
             return
+        if not keep_running:
+            make_room_for_output(self._tree(state))
         if not self._ask_hook(state, keep_running=keep_running):
             self._signal(state)
 
@@ -171,7 +175,7 @@ class Checkpointer:
             saved_before_unix_seconds=None,
             hook_request=f"{self._job.history.attempts}-{now:.6f}",
             keeps_running=keep_running,
-            hold=plan_hold(tree, savers),
+            hold=plan_hold(tree, savers, self._stop_signal),
         )
         self._begin(request)
         try:
@@ -240,7 +244,7 @@ class Checkpointer:
         request = self._request
         if request is not None and request.hold is not None:
             if self._have_savers_exited(request):
-                self._send(request.hold.shells, signal.Signals[f"SIG{self._spec.stop_signal}"])
+                self._send(request.hold.shells, self._stop_signal)
             self._release(request.hold)
 
     def _have_savers_exited(self, request: _Request) -> bool:
@@ -258,7 +262,7 @@ class Checkpointer:
     def _signal(self, state: launch.SupervisorState | None) -> None:
         """Persist a checkpoint request, and then send the checkpoint signal."""
         number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
-        save_or_stop = {number, signal.Signals[f"SIG{self._spec.stop_signal}"]}
+        save_or_stop = {number, self._stop_signal}
 
         # A job that has just started may not have installed its signal handler yet. Wait for one
         # during the first `STARTUP_SECONDS`.
@@ -281,7 +285,7 @@ class Checkpointer:
                 handlers_count=handlers_count,
                 ready_before=_version(self._ready),
                 saved_before_unix_seconds=self._last_write(),
-                hold=plan_hold(tree, [pid for pid, _ in targets]),
+                hold=plan_hold(tree, [pid for pid, _ in targets], self._stop_signal),
             )
         )
         self._send(targets, number)

@@ -18,6 +18,7 @@ Besides these two files and those that the constants below name, a job's directo
 - `time-limit.json`: a time limit that was changed while the job ran.
 - `terminal.sock`, `terminal-end.json`: an interactive job's terminal, and its last output.
 - `hook/`, `hook-request.json`: the training hook, and the last request to it.
+- `esnode-bash-startup`: the file that each bash of a job with a checkpoint reads first.
 """
 
 import hashlib
@@ -33,6 +34,7 @@ from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.config.load import AGENT_DIR_VARIABLE
 from esnode.jobs.hook import RESUME_ARGUMENTS
+from esnode.jobs.hook.esnode_hook import bash_traps
 from esnode.jobs.model.caller import CALLER_VARIABLES, caller_process
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_options import on_own_gpus
@@ -203,6 +205,8 @@ def launch_document(
         environment |= training_hook(job, folder).environment(launched_environment(folder, job))
         environment[RESUME_ARGUMENTS] = "[]"
     container = container_command(spec.command)
+    if spec.checkpoint == "app" and not container:
+        environment |= bash_traps.startup_variables(folder, environment)
     command = (
         run_arguments(container, job, environment, prefers_uuids=given.prefers_cuda_uuids)
         if container

@@ -16,6 +16,8 @@ from collections.abc import Collection, Iterator, Sequence
 import msgspec
 
 from esnode.base.clock import monotonic_seconds
+from esnode.jobs.hook.esnode_hook.shell_choice import shells_to_suspend
+from esnode.jobs.hook.esnode_hook.shell_pipes import enlarge_input_pipes
 from esnode.jobs.process.processes import PROC
 from esnode.jobs.process.signal_handlers import JobProcess, flatten
 from esnode.jobs.supervisor.processes import EnvironmentReader
@@ -45,17 +47,19 @@ class ShellHold(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def plan_hold(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> ShellHold | None:
+def plan_hold(
+    tree: Sequence[JobProcess], saver_pids: Collection[int], stop_signal: signal.Signals
+) -> ShellHold | None:
     """Return the hold for the shells above these savers; None if there is no such shell.
 
     Other shells keep running, because they may feed the saver, filter its log, or do its save.
     """
     ancestors = list(_ancestors(tree, saver_pids))
     roles = ProcessRoles((process.pid for process in ancestors), EnvironmentReader())
+    candidates = [process.pid for process in ancestors if roles.runs_next_command(process.pid)]
+    chosen = shells_to_suspend(candidates, saver_pids, stop_signal)
     shells = tuple(
-        (process.pid, process.start_ticks)
-        for process in ancestors
-        if roles.runs_next_command(process.pid)
+        (process.pid, process.start_ticks) for process in ancestors if process.pid in chosen
     )
     if not shells:
         return None
@@ -69,6 +73,17 @@ def _ancestors(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> Itera
         if has_saver_below and process.pid not in saver_pids:
             yield process
             yield from _ancestors(process.children, saver_pids)
+
+
+def make_room_for_output(tree: Sequence[JobProcess]) -> None:
+    """Enlarge the pipes that the job's shells read.
+
+    That includes shells without a hold: the supervisor suspends them if the job saves on its stop
+    signal.
+    """
+    parents = [process.pid for process in flatten(tree) if process.children]
+    for pid in filter(ProcessRoles(parents, EnvironmentReader()).is_shell, parents):
+        enlarge_input_pipes(pid)
 
 
 def wait_until_suspended(hold: ShellHold) -> None:

@@ -5,18 +5,17 @@ An unhandled checkpoint signal kills the process, so it is only sent to processe
 
 import contextlib
 import os
-import re
 import signal
 from collections.abc import Iterator, Sequence
 
 from cluster.base.structs import dataclass
+from esnode.jobs.hook.esnode_hook.bash_traps import trapped_signals
 from esnode.jobs.process.processes import PROC, start_ticks
 from esnode.jobs.supervisor.processes import EnvironmentReader, all_pids
 from esnode.jobs.supervisor.roles import ProcessRoles
 
 _NEVER_HANDLED_ON_PURPOSE = getattr(signal, "SIGVTALRM", 0)  # absent on Windows
 """A process that catches this signal presumably catches every signal, whatever its purpose."""
-_SCRIPT_BYTES_MAX = 1 << 20
 _ABOVE_ROOT = -1
 """A stand-in for the root's parent pid."""
 
@@ -138,30 +137,12 @@ def _handled(pid: int, status: dict[str, str]) -> frozenset[int]:
             return frozenset(signal.Signals)
     caught = _signals(status["SigCgt"])
     blocked = _signals(status["SigBlk"])
-    if _NEVER_HANDLED_ON_PURPOSE in caught and signal.SIGTERM in (traps := _bash_traps(pid)):
-        return traps
+    if _NEVER_HANDLED_ON_PURPOSE in caught and (traps := trapped_signals(pid)) is not None:
+        # With no trap for SIGTERM, the EXIT trap may save, and a descendant's handler comes first.
+        implied = () if signal.SIGTERM in traps else (signal.SIGTERM, _NEVER_HANDLED_ON_PURPOSE)
+        return traps.union(implied)
     # Blocked signals are read with signalfd(2). But libc briefly blocks all of them to fork.
     return caught if _NEVER_HANDLED_ON_PURPOSE in blocked else caught | blocked
-
-
-def _bash_traps(pid: int) -> frozenset[int]:
-    """Return the signals that a bash process names in its command line or script.
-
-    With an EXIT trap, bash catches every fatal signal, so its masks do not show its other traps.
-    """
-    folder = PROC / str(pid)
-    try:
-        if (folder / "exe").readlink().name != "bash":
-            return frozenset()
-        text = (folder / "cmdline").read_bytes()
-        if (folder / "fd/255").is_file():  # where bash keeps its script open
-            with (folder / "fd/255").open("rb") as script:
-                # A comment such as `#SBATCH --signal=USR1@90` sets no trap.
-                text += re.sub(rb"(?m)^[ \t]*#.*", b"", script.read(_SCRIPT_BYTES_MAX))
-    except OSError:
-        return frozenset()
-    words = set(re.findall(r"(?:SIG)?(\w+)", text.decode(errors="replace").upper()))
-    return frozenset(number for number in signal.Signals if number.name[3:] in words)
 
 
 def _signals(mask: str) -> frozenset[int]:

@@ -490,11 +490,13 @@ class JobSupervisor:
 
     def ask(self, found: ProcessSet) -> None:
         """Send the stop signal, and SIGCONT so that stopped processes can handle it."""
-        # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
-        workers = {pid: ticks for pid, ticks in found.items() if not is_log_filter(pid)}
-        signal_each(workers, self.stop_signal)
+        roles = ProcessRoles(found, self.environments)
+        for pid, ticks in found.items():
+            # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
+            if not is_log_filter(pid):
+                signal_each({pid: ticks}, roles.signal_to_stop(pid, self.stop_signal))
         if self._terminal:  # an interactive shell ignores SIGTERM, but not a logout
-            shells = filter(ProcessRoles(found, self.environments).is_interactive_shell, found)
+            shells = filter(roles.is_interactive_shell, found)
             signal_each({pid: found[pid] for pid in shells}, signal.SIGHUP)
         signal_each(found, signal.SIGCONT)
 

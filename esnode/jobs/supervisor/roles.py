@@ -80,6 +80,16 @@ class ProcessRoles:
         """Whether the process is a shell with job control, for which it ignores SIGTSTP."""
         return self.is_shell(pid) and self._processes[pid].ignores(signal.SIGTSTP)
 
+    def signal_to_stop(self, pid: int, stop_signal: int) -> int:
+        """Return the stop signal, or the relay signal for a bash; see `esnode_hook.bash_traps`."""
+        process = self._processes.get(pid)
+        if process is None or process.executable != "bash" or not process.catches(signal.SIGURG):
+            return stop_signal
+        has_exit_trap = process.catches(signal.SIGVTALRM)
+        # After these signals, bash continues with the script if its command has exited normally.
+        would_continue = stop_signal in (signal.SIGINT, signal.SIGQUIT)
+        return signal.SIGURG if has_exit_trap or would_continue else stop_signal
+
     def ignores(self, pid: int, number: int) -> bool:
         """Whether the process ignores this signal."""
         return pid in self._processes and self._processes[pid].ignores(number)

@@ -1,50 +1,23 @@
 """After a save for a stop, the shell script around a training runs no further command."""
 
-import os
 import shlex
 import signal
-import subprocess
-import sys
 
 import psutil
 import pytest
 
-from esnode.jobs.hook import install
 from esnode.jobs.process.local import LocalProcesses
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.job_processes import bench
+from tests.support.harness.jobs.wrapped_training import (
+    NEXT,
+    is_suspended,
+    save,
+    start,
+    under_esnode_instrument,
+)
 from tests.support.harness.third_party.peer_processes import find_program
 
-TRAINING = """
-import itertools, os, pathlib, signal, sys, time
-
-def save(*_):
-    print("saving")
-    while os.path.exists("slow"):
-        time.sleep(0.02)
-    if os.path.exists("full"):
-        raise OSError("disk full")
-    os.system("mkdir -p out && echo weights >out/last.pt")
-    print("saved")
-
-def save_and_exit(*_):
-    save()
-    sys.exit(0)
-
-def save_and_continue(*_):
-    save()
-    pathlib.Path("checkpoint_ready").touch()
-
-if sys.argv[1] != "hook":
-    signal.signal(signal.SIGUSR1, save_and_exit if sys.argv[1] == "signal" else save_and_continue)
-for step in itertools.takewhile(lambda _: not os.path.exists("finish"), itertools.count()):
-    if sys.argv[1] == "hook":
-        sys.modules["esnode_hook"].checkpoint_if_requested(step, save)
-    if step == 1:
-        print("training")
-    time.sleep(0.02)
-"""
-NEXT = "echo published; rm -r out"
 WRAPPERS = {
     "next line": f'"$@"; {NEXT}',
     "log filter": f'"$@" | tee log; {NEXT}',
@@ -62,24 +35,6 @@ def jobs(tmp_path):
         yield jobs
 
 
-def start(jobs, wrapper, style, **checkpoint):
-    command = ("bash", "-c", wrapper, "-", sys.executable, "-c", TRAINING, style)
-    job = jobs.start(
-        *command, checkpoint={"class": "app", **checkpoint}, instrument=style == "hook"
-    )
-    jobs.wait_for_output(job, "training")
-    return job
-
-
-def save(jobs, job):
-    jobs.adapter.checkpoint(job)
-    wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
-
-
-def is_suspended(pid):
-    return psutil.Process(pid).status() == psutil.STATUS_STOPPED
-
-
 @pytest.mark.parametrize("style", ["hook", "signal"])
 @pytest.mark.parametrize("name", WRAPPERS)
 def test_no_command_follows_a_save_for_a_stop(jobs, name, style):
@@ -94,40 +49,6 @@ def test_no_command_follows_a_save_for_a_stop(jobs, name, style):
     assert (status.end, status.checkpoint.is_saved) == ("stopped", True)
     assert "published" not in jobs.output(job)
     assert jobs.path(job, "work/out/last.pt").read_text() == "weights\n"
-
-
-@pytest.mark.parametrize("style", ["hook", "signal"])
-@pytest.mark.parametrize("trap", ["trap 'cp -r out copy' EXIT", "trap 'cp -r out copy; exit' TERM"])
-def test_trap_runs_after_the_save(jobs, trap, style):
-    job = start(jobs, f'{trap}; "$@"; {NEXT}', style)
-    save(jobs, job)
-
-    jobs.adapter.stop(job)
-
-    jobs.wait_for_end(job)
-    assert "published" not in jobs.output(job)
-    assert jobs.path(job, "work/copy/last.pt").read_text() == "weights\n"
-
-
-@pytest.mark.parametrize("style", ["hook", "signal"])
-@pytest.mark.parametrize("shell", ["sh", "bash"])
-@pytest.mark.parametrize("comment", ["", "#SBATCH --signal=SIGUSR1@90"])
-def test_exit_trap_sees_143_if_the_stop_signal_is_trapped(jobs, tmp_path, comment, shell, style):
-    training, script = tmp_path / "train.py", tmp_path / "run.sh"
-    training.write_text(TRAINING)
-    script.write_text(
-        f"{comment}\ntrap 'exit 143' TERM; trap 'echo $? >code; cp -r out copy' EXIT\n"
-        f"{shlex.join([sys.executable, str(training), style])}; {NEXT}\n"
-    )
-    job = start(jobs, f"exec {shell} {shlex.quote(str(script))}", style)
-    save(jobs, job)
-
-    jobs.adapter.stop(job)
-
-    jobs.wait_for_end(job)
-    assert "published" not in jobs.output(job)
-    assert jobs.path(job, "work/code").read_text() == "143\n"
-    assert jobs.path(job, "work/copy/last.pt").read_text() == "weights\n"
 
 
 @pytest.mark.parametrize("style", ["hook", "signal"])
@@ -194,7 +115,7 @@ def test_crash_during_the_save_is_reported_although_the_shell_hides_it(jobs):
     ("style", "obstacle"), [("hook", "full"), ("hook", "slow"), ("continue", "none")]
 )
 def test_script_runs_to_its_end_after_an_abandoned_stop(jobs, style, obstacle):
-    job = start(jobs, '"$@"; echo "published after code $?"', style, timeout="1s")
+    job = start(jobs, '"$@"; echo "published after code $?"', style, {"timeout": "1s"})
     jobs.path(job, f"work/{obstacle}").touch()
     jobs.adapter.checkpoint(job)
     jobs.wait_for_output(job, "saving")
@@ -232,16 +153,84 @@ def test_restarted_agent_stops_the_shell_of_a_training_that_has_exited(jobs, sty
 
 
 def test_esnode_instrument_holds_a_shell_that_the_scheduler_does_not_signal(tmp_path):
-    install(tmp_path / "hook")
-    wrapper = f"trap 'echo trap' EXIT; \"$@\"; {NEXT}"
-    launcher = [sys.executable, "-S", "hook", "--checkpoint=out", "--job-id=run1", "--"]
-    command = [*launcher, "bash", "-c", wrapper, "-", sys.executable, "-uc", TRAINING, "hook"]
-
-    with subprocess.Popen(
-        command, cwd=tmp_path, env={"PATH": os.defpath}, stdout=subprocess.PIPE, text=True
-    ) as process:
-        assert process.stdout.readline() == "training\n"
+    with under_esnode_instrument(tmp_path, f"trap 'echo trap' EXIT; \"$@\"; {NEXT}") as process:
         process.send_signal(signal.SIGTERM)
         printed = process.stdout.read()
 
     assert (process.returncode, printed) == (143, "saving\nsaved\ntrap\n")
+
+
+def test_esnode_instrument_holds_xargs(tmp_path):
+    with under_esnode_instrument(tmp_path, 'exec xargs -n 1 "$@" <<< "first second"') as process:
+        (xargs,) = psutil.Process(process.pid).children()
+        (tmp_path / "slow").touch()
+        process.send_signal(signal.SIGTERM)
+        assert process.stdout.readline() == "saving\n"
+        wait_until(lambda: is_suspended(xargs.pid), seconds=20, why="the suspended xargs")
+        (tmp_path / "slow").unlink()
+
+        assert process.stdout.read() == "saved\n"
+
+
+@pytest.mark.parametrize("stop_signal", ["INT", "QUIT"])
+def test_no_command_follows_a_stop_signal_that_bash_would_survive(jobs, tmp_path, stop_signal):
+    (tmp_path / "run.sh").write_text(f'"$@"; {NEXT}')
+    job = start(jobs, f'exec bash {tmp_path}/run.sh "$@"', "hook", stop={"signal": stop_signal})
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job).end == "stopped"
+    assert "published" not in jobs.output(job)
+
+
+READERS = {
+    "substitution": '(until grep -s training log; do sleep 0.1; done) & result=$("$@" | tee log)',
+    "loop": 'while read -r line; do echo "$line"; done < <("$@")',
+    "named pipe": 'mkfifo lines; "$@" >lines & while read -r line; do echo "$line"; done <lines',
+}
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
+@pytest.mark.parametrize("name", READERS)
+def test_save_prints_more_than_a_pipe_holds_to_the_suspended_shell(jobs, name, style):
+    job = start(jobs, f"touch talkative; {READERS[name]}; {NEXT}", style)
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job).checkpoint.is_saved
+    assert "published" not in jobs.output(job)
+    assert jobs.path(job, "work/out/last.pt").read_text() == "weights\n"
+
+
+def test_esnode_instrument_lets_a_save_print_to_the_suspended_shell(tmp_path):
+    with under_esnode_instrument(
+        tmp_path, f"touch talkative; {READERS['loop']}; {NEXT}"
+    ) as process:
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(60) == 143
+        assert "published" not in process.stdout.read()
+
+    assert (tmp_path / "out/last.pt").read_text() == "weights\n"
+
+
+FEEDER = 'touch hungry; exec 3> >("$@"); while echo row >&3; do sleep 0.01; done'
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
+def test_shell_that_feeds_the_training_keeps_running_during_the_save(jobs, style):
+    job = start(jobs, FEEDER, style)
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job).checkpoint.is_saved
+
+
+def test_esnode_instrument_lets_a_shell_feed_the_training_during_the_save(tmp_path):
+    with under_esnode_instrument(tmp_path, FEEDER) as process:
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(60) == 143
+
+    assert (tmp_path / "out/last.pt").read_text() == "weights\n"

@@ -7,7 +7,8 @@ import os
 from pathlib import Path
 
 _PR_SET_CHILD_SUBREAPER = 36
-_SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh")
+_SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh", "make", "xargs")
+"""The programs that start their next command as soon as their child has exited."""
 
 
 def adopt_orphans() -> None:
@@ -22,7 +23,7 @@ def descendants() -> list[int]:
     """Return the ids of all descendants, parents first."""
     children: dict[int, list[int]] = {}
     for path in Path("/proc").glob("[0-9]*"):
-        children.setdefault(_parent(int(path.name)), []).append(int(path.name))
+        children.setdefault(parent_of(int(path.name)), []).append(int(path.name))
     found = [os.getpid()]
     for process in found:
         found.extend(children.pop(process, []))
@@ -31,17 +32,20 @@ def descendants() -> list[int]:
 
 def shells_above(processes: list[int]) -> list[int]:
     """Return the descendants that are shells and have one of these below them, parents first."""
-    ancestors = set()
-    for process in processes:
-        ancestor = _parent(process)
-        while ancestor and ancestor not in ancestors:
-            ancestors.add(ancestor)
-            ancestor = _parent(ancestor)
-    return [process for process in descendants() if process in ancestors and _is_shell(process)]
+    above = {ancestor for process in processes for ancestor in ancestors(process)}
+    return [process for process in descendants() if process in above and _is_shell(process)]
 
 
-def _parent(process: int) -> int:
-    """Return 0 if the process has exited."""
+def ancestors(process: int) -> list[int]:
+    """Return a process's parent, that process's parent, and so on."""
+    found: list[int] = []
+    while (process := parent_of(process)) and process not in found:
+        found.append(process)
+    return found
+
+
+def parent_of(process: int) -> int:
+    """Return a process's parent; 0 if the process has exited."""
     try:
         return int(Path(f"/proc/{process}/stat").read_bytes().rpartition(b")")[2].split()[1])
     except (OSError, ValueError, IndexError):
@@ -50,9 +54,12 @@ def _parent(process: int) -> int:
 
 def _is_shell(process: int) -> bool:
     try:
-        return os.path.basename(os.readlink(f"/proc/{process}/exe")) in _SHELLS
+        executable = os.path.basename(os.readlink(f"/proc/{process}/exe"))
+        name = os.fsdecode(Path(f"/proc/{process}/comm").read_bytes().strip())
     except OSError:
         return False
+    # A script gives its name to its shell, and BusyBox is one executable for many programs.
+    return executable.removesuffix(" (deleted)") in _SHELLS or name in _SHELLS
 
 
 def send_signal(processes: list[int], number: int) -> None:

@@ -16,9 +16,10 @@ import signal
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
-from . import process_reports, process_tree
+from . import bash_traps, process_reports, process_tree, shell_pipes
 from .messages import describe, log
 from .request_file import write_request
+from .shell_choice import shells_to_suspend
 from .signal_shield import PASSING_FILE, RUNNING_ON_FILE, SAVING_FILE
 
 if TYPE_CHECKING:
@@ -96,8 +97,7 @@ class Supervisor:
         """Have the job save and exit. If it cannot, pass the signal on to the command."""
         self._stop_signal = number
         # A running shell would start its next command as soon as its training has saved and exited.
-        shells = process_tree.shells_above(self._training_pids())
-        process_tree.send_signal(shells, signal.SIGSTOP)
+        shells = _suspend_shells(self._training_pids())
         if not self._request_save():
             process_tree.send_signal(shells[::-1], signal.SIGCONT)
             is_warning = number == signal.SIGUSR1 and self._exit_code is None
@@ -150,14 +150,19 @@ class Supervisor:
 
     def _end_leftovers(self) -> None:
         """End launchers and shells, which have nothing left to save."""
-        for number in (signal.SIGTERM, signal.SIGKILL):
-            self._signal_command(number)
-            leftovers = process_tree.descendants()
-            process_tree.send_signal(leftovers, number)
-            process_tree.send_signal(leftovers[::-1], signal.SIGCONT)
-            deadline = time.monotonic() + _LEFTOVERS_SECONDS
-            while self._has_children and time.monotonic() < deadline:
-                self._next_signals(_POLL_SECONDS)
+        self._end_descendants(bash_traps.signal_to_stop)
+        self._end_descendants(lambda _: signal.SIGKILL)
+
+    def _end_descendants(self, choose_signal: Callable[[int], int]) -> None:
+        leftovers = process_tree.descendants()
+        if not leftovers:  # this system may lack /proc
+            self._signal_command(choose_signal(self._child))
+        for pid in leftovers:
+            process_tree.send_signal([pid], choose_signal(pid))
+        process_tree.send_signal(leftovers[::-1], signal.SIGCONT)
+        deadline = time.monotonic() + _LEFTOVERS_SECONDS
+        while self._has_children and time.monotonic() < deadline:
+            self._next_signals(_POLL_SECONDS)
 
     def _signal_command(self, number: int) -> None:
         if self._exit_code is None:
@@ -188,6 +193,15 @@ class Supervisor:
         return any(
             report.state == "exited" for report in process_reports.read_reports(self._folder)
         )
+
+
+def _suspend_shells(trainings: list[int]) -> list[int]:
+    """Suspend the shells above these trainings; return them, parents first."""
+    shells = shells_to_suspend(process_tree.shells_above(trainings), trainings, signal.SIGTERM)
+    process_tree.send_signal(shells, signal.SIGSTOP)
+    for shell in shells:
+        shell_pipes.enlarge_input_pipes(shell)
+    return shells
 
 
 def _came_from_terminal(number: int) -> bool:

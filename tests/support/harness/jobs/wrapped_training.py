@@ -1,0 +1,90 @@
+"""A small training inside a shell script. Files in its directory steer its save.
+
+Its *style* is how it saves: through the `hook`, on a `signal` with an exit, or on a signal after
+which it is to `continue`. A `periodic` training answers no request.
+"""
+
+import contextlib
+import os
+import subprocess
+import sys
+
+import psutil
+
+from esnode.jobs.hook import install
+from tests.support.harness.agent.agents import wait_until
+
+TRAINING = """
+import itertools, os, pathlib, signal, sys, time
+
+def save(*_):
+    print("saving")
+    while os.path.exists("slow"):
+        time.sleep(0.02)
+    if os.path.exists("hungry"):
+        sys.stdin.read(400)
+    if os.path.exists("talkative"):
+        print("a line of the save's progress\\n" * 10_000)
+    if os.path.exists("full"):
+        raise OSError("disk full")
+    os.system("mkdir -p out && echo weights >out/last.pt")
+    print("saved")
+
+def save_and_exit(*_):
+    save()
+    sys.exit(int(os.environ.get("CODE_AFTER_SAVE", 0)))
+
+def save_and_continue(*_):
+    save()
+    pathlib.Path("checkpoint_ready").touch()
+
+if sys.argv[1] in ("signal", "continue"):
+    signal.signal(signal.SIGUSR1, save_and_exit if sys.argv[1] == "signal" else save_and_continue)
+for step in itertools.takewhile(lambda _: not os.path.exists("finish"), itertools.count()):
+    if sys.argv[1] == "hook":
+        sys.modules["esnode_hook"].checkpoint_if_requested(step, save)
+    if step == 1:
+        print("training")
+    time.sleep(0.02)
+"""
+NEXT = "echo published; rm -r out"
+
+
+def start(jobs, wrapper, style, checkpoint=(), **fields):
+    command = ("bash", "-c", wrapper, "-", sys.executable, "-c", TRAINING, style)
+    job = jobs.start(
+        *command,
+        checkpoint={"class": "app", **dict(checkpoint)},
+        instrument=style == "hook",
+        **fields,
+    )
+    jobs.wait_for_output(job, "training")
+    return job
+
+
+def save(jobs, job):
+    jobs.adapter.checkpoint(job)
+    wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
+
+
+def is_suspended(pid):
+    return psutil.Process(pid).status() == psutil.STATUS_STOPPED
+
+
+@contextlib.contextmanager
+def under_esnode_instrument(folder, wrapper, **variables):
+    """Start the wrapper as another scheduler would; yield the process once it trains."""
+    install(folder / "hook")
+    launcher = [sys.executable, "-S", "hook", "--checkpoint=out", "--job-id=run1", "--"]
+    command = [*launcher, "bash", "-c", wrapper, "-", sys.executable, "-uc", TRAINING, "hook"]
+    environment = {"PATH": os.defpath, **variables}
+    with subprocess.Popen(
+        command, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            assert process.stdout.readline() == "training\n"
+            yield process
+        finally:
+            with contextlib.suppress(psutil.Error):
+                for child in psutil.Process(process.pid).children(recursive=True):
+                    child.kill()
