@@ -2,10 +2,12 @@
 
 import shlex
 import signal
+import threading
 
 import psutil
 import pytest
 
+from esnode.jobs.process import processes
 from esnode.jobs.process.local import LocalProcesses
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.job_processes import bench
@@ -101,7 +103,19 @@ def test_training_saves_in_a_script_that_an_interactive_bash_has_started(jobs, s
     assert jobs.path(job, "work/out/last.pt").read_text() == "weights\n"
 
 
-def test_crash_during_the_save_is_reported_although_the_shell_hides_it(jobs):
+@pytest.mark.parametrize("delay_seconds", [0, 0.5])
+def test_crash_during_the_save_is_reported_although_the_shell_hides_it(
+    jobs, monkeypatch, delay_seconds
+):
+    send = processes.signal_all
+
+    def send_as_on_a_busy_machine(targets, number):
+        if number == signal.SIGSTOP:
+            threading.Timer(delay_seconds, send, (targets, number)).start()
+        else:
+            send(targets, number)
+
+    monkeypatch.setattr(processes, "signal_all", send_as_on_a_busy_machine)
     job = start(jobs, f'trap "touch half.pt" EXIT; "$@"; {NEXT}', "signal")
     jobs.path(job, "work/full").touch()
     save(jobs, job)
