@@ -34,7 +34,7 @@ from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.config.load import AGENT_DIR_VARIABLE
 from esnode.jobs.hook import RESUME_ARGUMENTS
-from esnode.jobs.hook.esnode_hook import bash_traps
+from esnode.jobs.hook.esnode_hook import bash_startup
 from esnode.jobs.model.caller import CALLER_VARIABLES, caller_process
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_options import on_own_gpus
@@ -206,7 +206,7 @@ def launch_document(
         environment[RESUME_ARGUMENTS] = "[]"
     container = container_command(spec.command)
     if spec.checkpoint == "app" and not container:
-        environment |= bash_traps.startup_variables(folder, environment)
+        environment |= bash_startup.startup_variables(folder, environment)
     command = (
         run_arguments(container, job, environment, prefers_uuids=given.prefers_cuda_uuids)
         if container

@@ -27,7 +27,7 @@ from cluster.base.structs import replace
 from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.base.oom import count_oom_kills
 from esnode.jobs import supervisor
-from esnode.jobs.hook.esnode_hook import bash_traps
+from esnode.jobs.hook.esnode_hook import bash_startup
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
@@ -197,7 +197,7 @@ class LocalProcesses:
             launch.training_hook(job, folder).install()
         if job.spec is not None and job.spec.checkpoint == "app":
             stop_signal = signal.Signals[f"SIG{job.spec.stop_signal}"]
-            bash_traps.write_startup_file(folder, stop_signal, dict(job.spec.environment))
+            bash_startup.write_startup_file(folder, stop_signal, dict(job.spec.environment))
         (folder / launch.STATE).unlink(missing_ok=True)
         (folder / launch.STOP_REQUEST).unlink(missing_ok=True)
         mark_epoch(folder, job.epoch)

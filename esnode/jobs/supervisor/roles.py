@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from esnode.jobs.supervisor.processes import EnvironmentReader
 
-_SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh")
+_SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh", "busybox")
 _LAUNCHERS = (
     "torchrun", "pt_elastic", "accelerate", "deepspeed", "mpirun", "mpiexec", "prterun", "orterun",
     "uv", "uvx", "pixi", "conda", "mamba", "micromamba", "poetry", "pdm", "hatch",
@@ -30,6 +30,8 @@ _FILE_SYSTEMS = (
     "fusermount3",
 )  # fmt: skip
 """The names of FUSE daemons, for those whose descriptors cannot be inspected."""
+_RELAY_SIGNAL = 16
+"""SIGSTKFLT, which a job's bash takes for the stop signal; see `esnode_hook.bash_startup`."""
 _FIRST_RANK = (b"LOCAL_RANK=0", b"OMPI_COMM_WORLD_LOCAL_RANK=0", b"MPI_LOCALRANKID=0")
 
 
@@ -81,14 +83,14 @@ class ProcessRoles:
         return self.is_shell(pid) and self._processes[pid].ignores(signal.SIGTSTP)
 
     def signal_to_stop(self, pid: int, stop_signal: int) -> int:
-        """Return the stop signal, or the relay signal for a bash; see `esnode_hook.bash_traps`."""
+        """Return the stop signal, or the relay signal for a bash that needs it."""
         process = self._processes.get(pid)
-        if process is None or process.executable != "bash" or not process.catches(signal.SIGURG):
+        if process is None or process.executable != "bash" or not process.catches(_RELAY_SIGNAL):
             return stop_signal
         has_exit_trap = process.catches(signal.SIGVTALRM)
         # After these signals, bash continues with the script if its command has exited normally.
         would_continue = stop_signal in (signal.SIGINT, signal.SIGQUIT)
-        return signal.SIGURG if has_exit_trap or would_continue else stop_signal
+        return _RELAY_SIGNAL if has_exit_trap or would_continue else stop_signal
 
     def ignores(self, pid: int, number: int) -> bool:
         """Whether the process ignores this signal."""

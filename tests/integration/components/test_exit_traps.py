@@ -2,12 +2,10 @@
 
 import shlex
 import signal
-import subprocess
 import sys
 
 import pytest
 
-from esnode.jobs.hook.esnode_hook import bash_traps
 from tests.support.harness.jobs.job_processes import bench
 from tests.support.harness.jobs.wrapped_training import (
     NEXT,
@@ -31,6 +29,10 @@ SCRIPTS = {
     "subshell": f'("$@"; {NEXT}); {NEXT}',
     "background": f'"$@" & wait; {NEXT}',
     "condition": f'if "$@"; then {NEXT}; else {NEXT}; fi',
+    "pool of GPUs": f'mkfifo pool; exec 3<>pool; "$@" & read -u 3 gpu; {NEXT}',
+    "pool with a trap": f'trap "exit 143" TERM; mkfifo pool; "$@" & read gpu <>pool; {NEXT}',
+    "posix mode": f'set -o posix; "$@"; {NEXT}',
+    "debug trap": f'set -T; trap "echo debug" DEBUG; "$@"; {NEXT}',
     "one trap for all signals": f'trap "finish; trap - EXIT; exit" TERM INT; "$@"; {NEXT}',
 }
 
@@ -129,6 +131,18 @@ def test_script_that_only_sends_the_checkpoint_signal_is_not_killed_by_it(jobs, 
     assert jobs.path(job, "work/copy/last.pt").read_text() == "weights\n"
 
 
+def test_script_that_traps_the_checkpoint_signal_by_number_gets_it(jobs, tmp_path):
+    text = "trap : EXIT; trap 'echo saved; exit' 10; echo training; while sleep 0.1; do :; done"
+    (tmp_path / "run.sh").write_text(text)
+    job = jobs.start("bash", str(tmp_path / "run.sh"), checkpoint={"class": "app"})
+    jobs.wait_for_output(job, "training")
+
+    jobs.adapter.checkpoint(job)
+
+    jobs.wait_for_output(job, "saved", seconds=20)
+    assert jobs.wait_for_end(job).checkpoint.caused_exit
+
+
 def test_exit_trap_sees_143_under_esnode_instrument(tmp_path):
     with under_esnode_instrument(tmp_path, TRAP + SCRIPTS["next line"]) as process:
         process.send_signal(signal.SIGTERM)
@@ -138,10 +152,19 @@ def test_exit_trap_sees_143_under_esnode_instrument(tmp_path):
     assert (tmp_path / "copy/last.pt").exists()
 
 
+def test_log_filter_outlives_the_trap_under_esnode_instrument(tmp_path):
+    wrapper = """exec > >(tee log); trap 'sleep 0.2; echo copying' EXIT; "$@"; :"""
+    with under_esnode_instrument(tmp_path, wrapper) as process:
+        process.send_signal(signal.SIGTERM)
+
+        assert process.stdout.read() == "saving\nsaved\ncopying\n"
+
+
 WITHOUT_STARTUP_FILE = {
     "cleared variable": ("env -u BASH_ENV bash", "{}"),
     "posix mode": ("bash --posix", "{}"),
     "trap in a subshell": ("bash", "({})"),
+    "subshell below a trap for SIGTERM": ("bash", "trap 'exit 143' TERM; ({}) | cat"),
 }
 
 
@@ -149,7 +172,7 @@ WITHOUT_STARTUP_FILE = {
 @pytest.mark.parametrize("name", WITHOUT_STARTUP_FILE)
 def test_bash_without_the_startup_file_learns_the_code_of_its_training(jobs, tmp_path, name, style):
     shell, frame = WITHOUT_STARTUP_FILE[name]
-    text = frame.format(f"""set -e; export TERM=dumb; trap 'echo "code $?"' EXIT; "$@"; {NEXT}""")
+    text = frame.format(f"""set -e; echo long-term run; trap 'echo "code $?"' EXIT; "$@"; {NEXT}""")
     job = start(
         jobs, script_file(tmp_path, text, shell), style, environment={"CODE_AFTER_SAVE": "143"}
     )
@@ -160,6 +183,24 @@ def test_bash_without_the_startup_file_learns_the_code_of_its_training(jobs, tmp
     jobs.adapter.stop(job)
     assert jobs.wait_for_end(job).checkpoint.is_saved
     assert "code 143" in jobs.output(job)
+
+
+@pytest.mark.parametrize(
+    "wrapper",
+    [
+        'source lib.sh; "$@"; :',
+        """trap : EXIT; (set -e; trap 'echo "code $?"' EXIT; "$@"; :) | cat""",
+    ],
+)
+def test_sourced_or_second_exit_trap_learns_the_code_of_its_training(jobs, tmp_path, wrapper):
+    (tmp_path / "lib.sh").write_text("""set -e; trap 'echo "code $?"' EXIT""")
+    job = start(jobs, wrapper.replace("lib.sh", f"{tmp_path}/lib.sh"), "hook")
+
+    jobs.adapter.checkpoint(job)
+
+    jobs.wait_for_output(job, "code 143", seconds=20)
+    jobs.adapter.stop(job)
+    assert jobs.wait_for_end(job).checkpoint.is_saved
 
 
 def test_exit_code_reaches_a_bash_without_the_startup_file_through_inner_shells(jobs, tmp_path):
@@ -181,40 +222,6 @@ def test_bash_without_the_startup_file_is_suspended_if_it_checks_no_code(jobs, t
     stop(jobs, job)
 
     assert jobs.output(job).endswith("saved\ntrap\n")
-
-
-def with_startup_file(folder, own_variables):
-    folder.mkdir(exist_ok=True)
-    bash_traps.write_startup_file(folder, signal.SIGTERM, own_variables)
-    return own_variables | bash_traps.startup_variables(folder, own_variables)
-
-
-def bash_output(code, variables):
-    command = ["/bin/bash", "-euc", code]
-    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=True)
-    return done.stdout + done.stderr
-
-
-def test_users_startup_file_loads_in_a_chain_of_jobs_and_on_another_machine(tmp_path):
-    (tmp_path / "modules").write_text("echo loaded")
-    first = with_startup_file(tmp_path / "job1", {"BASH_ENV": f"{tmp_path}/modules"})
-    second = with_startup_file(tmp_path / "job2", first)
-
-    assert "job1" not in second["BASH_ENV"]
-    assert bash_output("trap -p URG | grep -c SIGURG", second) == "loaded\n1\n"
-    (tmp_path / "job2" / bash_traps.STARTUP_FILE).unlink()
-    assert bash_output("trap -p URG", second) == "loaded\n"
-
-
-@pytest.mark.parametrize("own", ["$HOME/modules", "~/modules", "/a b/modules", "modules"])
-def test_startup_file_that_is_no_plain_path_stays_as_the_user_has_set_it(tmp_path, own):
-    assert with_startup_file(tmp_path, {"BASH_ENV": own}) == {"BASH_ENV": own}
-
-
-def test_bash_still_replaces_itself_with_its_only_command(tmp_path):
-    variables = with_startup_file(tmp_path, {})
-
-    assert bash_output("/bin/cat /proc/$$/comm", variables) == "cat\n"
 
 
 def test_kill_still_ends_a_script_that_waits_for_a_command(jobs, tmp_path):

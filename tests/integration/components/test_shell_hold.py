@@ -186,6 +186,17 @@ def test_esnode_instrument_holds_xargs(tmp_path):
         assert process.stdout.read() == "saved\n"
 
 
+def test_no_command_follows_in_a_script_of_busybox(jobs, tmp_path):
+    (tmp_path / "run.sh").write_text(f'"$@"; {NEXT}')
+    job = start(jobs, f'exec {find_program("busybox")} sh {tmp_path}/run.sh "$@"', "signal")
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job).end == "stopped"
+    assert "published" not in jobs.output(job)
+
+
 @pytest.mark.parametrize("stop_signal", ["INT", "QUIT"])
 def test_no_command_follows_a_stop_signal_that_bash_would_survive(jobs, tmp_path, stop_signal):
     (tmp_path / "run.sh").write_text(f'"$@"; {NEXT}')

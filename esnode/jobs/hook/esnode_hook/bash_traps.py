@@ -1,116 +1,93 @@
-"""Keeps a bash script's EXIT trap from taking a stop for a success.
+"""Finds out which traps a running bash has.
 
-When a signal kills bash, the EXIT trap sees the status of the last command that has finished,
-which is usually 0. A trap that checks `$?` then publishes a half-trained model, or deletes the
-checkpoint.
-
-So every bash of a job reads a *startup file*, through `BASH_ENV`. That file traps the *relay
-signal*, which a bash with an EXIT trap gets in place of the stop signal. The relay traps the stop
-signal unless the script has done so, and raises it. Trapping the stop signal from the start would
-harm healthy scripts: `kill` would no longer end a script that waits for a command.
+With an EXIT trap, bash catches every fatal signal, so its signal masks do not show its other traps.
+Only its code does. The *relay* is the trap that `bash_startup` sets.
 
 This module runs in the agent and in `esnode instrument`.
 """
 
 from __future__ import annotations
 
-import os
 import re
 import signal
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from .files import read_regular_file, replace_file
+from .bash_startup import RELAY_SIGNAL
+from .files import read_regular_file
 from .process_tree import parent_of
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-STARTUP_FILE = "esnode-bash-startup"
-_VARIABLE = "BASH_ENV"
 _SCRIPT_BYTES_MAX = 1 << 20
-
-# With any trap, `bash -c` no longer replaces itself with its last command. A program that signals
-# such a child would then miss that command.
-_RELAY = """\
-case ${{BASH_EXECUTION_STRING-trap}} in *trap*)
-    trap '[[ $(trap -p {name}) ]] || trap "exit {code}" {name}
-          (kill -{name} $$; exit {code}) || :' URG
-esac
-"""
-# Bash expands the variable. The job may pass it to a machine that lacks the startup file.
-_EITHER_FILE = "$([ -r {startup} ] && echo {startup} || echo {own})"
-_PLAIN_PATH = r"/[\w./+@-]+"
+_EXIT = 0
+"""The number by which `trap` knows EXIT."""
+_TRAP_COMMAND = re.compile(
+    r"""\btrap[ \t]+(?:--[ \t]+)?
+    (?:'[^']*' | "(?:\\.|[^"\\])*" | [^\s'"-]\S*)  # an action, but not the `-` that removes one
+    ((?:[ \t]+\w+)+)""",
+    re.VERBOSE | re.DOTALL,
+)
 
 
-def write_startup_file(
-    folder: Path, stop_signal: signal.Signals, own_variables: Mapping[str, str]
-) -> None:
-    """Write the startup file, which also loads the job's own. Raises `OSError`."""
-    text = _RELAY.format(name=stop_signal.name.removeprefix("SIG"), code=128 + stop_signal)
-    if own := _own_file(own_variables):
-        text += f"if [ -r {own} ]; then . {own}; fi\n"
-    replace_file(folder / STARTUP_FILE, os.fsencode(text), mode=0o644)
-
-
-def startup_variables(folder: Path, own_variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that load the startup file; none if a path would need quoting."""
-    startup = str(folder / STARTUP_FILE)
-    own = _own_file(own_variables)
-    if own is None or not re.fullmatch(_PLAIN_PATH, startup):
-        return {}
-    return {_VARIABLE: _EITHER_FILE.format(startup=startup, own=own) if own else startup}
-
-
-def _own_file(own_variables: Mapping[str, str]) -> str | None:
-    """Return the user's own startup file; empty if there is none, and None if it is no plain path.
-
-    A job that another job has submitted inherits that job's value.
-    """
-    own = own_variables.get(_VARIABLE, "")
-    if STARTUP_FILE in own:
-        own = own.partition(" || echo ")[2].removesuffix(")")
-    return own if not own or re.fullmatch(_PLAIN_PATH, own) else None
-
-
-def signal_to_stop(pid: int) -> signal.Signals:
+def signal_to_stop(pid: int) -> int:
     """Return the signal that makes a process stop as it should for SIGTERM."""
-    is_relayed = _has_exit_trap(pid) and signal.SIGURG in _signals(pid, "SigCgt")
-    return signal.SIGURG if is_relayed else signal.SIGTERM
+    return RELAY_SIGNAL if _has_exit_trap(pid) and _has_relay(pid) else signal.SIGTERM
 
 
 def would_see_success(pid: int, stop_signal: signal.Signals) -> bool:
     """Return whether this is a bash whose EXIT trap may check `$?`, and would find 0 at a stop.
 
-    Such a bash has not read the startup file, as in a container. It learns its training's exit
-    code only if it is not suspended.
+    Such a bash lacks the relay, as in a container or a subshell. It learns its training's exit code
+    only if it is not suspended.
     """
     # An interactive bash catches every fatal signal even without a trap.
     is_interactive = signal.SIGTSTP in _signals(pid, "SigIgn")
-    if not _has_exit_trap(pid) or is_interactive or signal.SIGURG in _signals(pid, "SigCgt"):
+    if not _has_exit_trap(pid) or is_interactive or _has_relay(pid):
         return False
-    if _is_subshell(pid) and _has_exit_trap(parent_of(pid)):
-        return False  # a subshell can inherit the signal handlers, but never the trap
-    code = _code(pid)
-    return code is None or ("$?" in code and stop_signal not in _named_signals(code))
+    code = _code(pid) or ""
+    traps = trap_commands(code)
+    exit_traps_count = sum(_EXIT in numbers for numbers in traps)
+    if _is_subshell(pid):
+        # A subshell inherits no trap, but it can inherit the signal handlers of its parent's.
+        if _has_exit_trap(parent_of(pid)) and exit_traps_count <= 1:
+            return False
+    elif any(stop_signal in numbers for numbers in traps):
+        return False
+    return "$?" in code or not exit_traps_count  # the trap is then in a sourced file
 
 
 def trapped_signals(pid: int) -> frozenset[int] | None:
-    """Return the signals that a bash with an EXIT trap names in its code; otherwise None.
-
-    The signal masks of such a bash do not show its other traps.
-    """
+    """Return the signals that a bash with an EXIT trap may trap; None for any other process."""
     code = _code(pid) if _has_exit_trap(pid) else None
-    return None if code is None else _named_signals(code)
+    if code is None:
+        return None
+    # Any mention counts, because a variable can take the name to `trap`. But `$TERM`, `TERM=dumb`,
+    # `kill -USR1` and Python's `signal.SIGUSR1` set no trap.
+    names = re.findall(r"(?<![\w${.])(?<!\s-)([A-Za-z]\w*)\b(?!=)", code)
+    return _numbers(names).union(*trap_commands(code)) - {_EXIT}
+
+
+def trap_commands(code: str) -> list[frozenset[int]]:
+    """Return the signal numbers of each `trap` command that sets an action."""
+    return [_numbers(words.split()) for words in _TRAP_COMMAND.findall(code)]
+
+
+def _numbers(words: list[str]) -> frozenset[int]:
+    known = {number.name[3:]: int(number) for number in signal.Signals} | {"EXIT": _EXIT}
+    known |= {str(number): number for number in known.values()}
+    names = {word.upper().removeprefix("SIG") for word in words}
+    return frozenset(known[name] for name in names & known.keys())
 
 
 def _has_exit_trap(pid: int) -> bool:
-    """With an EXIT trap, bash catches every fatal signal, even one that no script uses."""
+    """No script traps SIGVTALRM on purpose."""
     try:
         executable = Path(f"/proc/{pid}/exe").readlink().name.removesuffix(" (deleted)")
     except OSError:
         return False
     return executable == "bash" and signal.SIGVTALRM in _signals(pid, "SigCgt")
+
+
+def _has_relay(pid: int) -> bool:
+    return RELAY_SIGNAL in _signals(pid, "SigCgt")
 
 
 def _signals(pid: int, mask_name: str) -> frozenset[int]:
@@ -138,9 +115,3 @@ def _is_subshell(pid: int) -> bool:
 
 def _read(pid: int, name: str) -> str:
     return read_regular_file(f"/proc/{pid}/{name}", _SCRIPT_BYTES_MAX).decode(errors="replace")
-
-
-def _named_signals(code: str) -> frozenset[int]:
-    # `$TERM`, `TERM=dumb`, `kill -USR1` and Python's `signal.SIGUSR1` set no trap.
-    words = set(re.findall(r"(?<![\w${.])(?<!\s-)(?:SIG)?(\w+)\b(?!=)", code.upper()))
-    return frozenset(number for number in signal.Signals if number.name[3:] in words)

@@ -16,7 +16,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from . import bash_traps, cleanup, environment, formats, job_notes, resume_arguments, state_folder
+from . import bash_startup, cleanup, environment, formats, job_notes, resume_arguments, state_folder
 from .files import read_document
 from .hash_seed import should_set_hash_seed
 from .job_identity import JobIdentity, UsageError, job_identity
@@ -61,7 +61,7 @@ def run_command(
         temporary = tempfile.TemporaryDirectory(prefix="esnode-instrument-")
         folder = Path(temporary.name)
         hook_folder = provide_hook(folder)
-        bash_traps.write_startup_file(folder, signal.SIGTERM, os.environ)
+        bash_startup.write_startup_file(folder, signal.SIGTERM, os.environ)
     except OSError as error:
         message = f"Cannot write a temporary folder: {error}. Set TMPDIR to a writable folder."
         raise UsageError(message) from None
@@ -205,7 +205,7 @@ def _variables(
             hash_seed=os.environ.get("PYTHONHASHSEED"),
             sets_hash_seed=should_set_hash_seed(checkpoint_folder, identity.job_id),
         ),
-        **bash_traps.startup_variables(folder, os.environ),
+        **bash_startup.startup_variables(folder, os.environ),
         environment.RUN: identity.run or os.urandom(8).hex(),
         environment.LAUNCHER_FOLDER: str(folder),
         environment.SHIELD: "" if is_pod else "1",

@@ -7,8 +7,11 @@ import os
 from pathlib import Path
 
 _PR_SET_CHILD_SUBREAPER = 36
-_SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh", "make", "xargs")
+_SHELLS = (
+    "sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh", "busybox", "make", "xargs",
+)  # fmt: skip
 """The programs that start their next command as soon as their child has exited."""
+_LOG_FILTERS = (b"tee", b"cat", b"ts", b"grep", b"sed", b"awk", b"logger", b"gzip")
 
 
 def adopt_orphans() -> None:
@@ -55,11 +58,18 @@ def parent_of(process: int) -> int:
 def _is_shell(process: int) -> bool:
     try:
         executable = os.path.basename(os.readlink(f"/proc/{process}/exe"))
-        name = os.fsdecode(Path(f"/proc/{process}/comm").read_bytes().strip())
     except OSError:
         return False
-    # A script gives its name to its shell, and BusyBox is one executable for many programs.
-    return executable.removesuffix(" (deleted)") in _SHELLS or name in _SHELLS
+    return executable.removesuffix(" (deleted)") in _SHELLS
+
+
+def is_log_filter(process: int) -> bool:
+    """Return whether a process only filters a pipe, and will exit when its writer does."""
+    try:
+        name = Path(f"/proc/{process}/comm").read_bytes().strip()
+        return name in _LOG_FILTERS and os.readlink(f"/proc/{process}/fd/0").startswith("pipe:")
+    except OSError:
+        return False
 
 
 def send_signal(processes: list[int], number: int) -> None:

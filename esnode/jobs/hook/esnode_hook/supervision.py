@@ -150,16 +150,21 @@ class Supervisor:
 
     def _end_leftovers(self) -> None:
         """End launchers and shells, which have nothing left to save."""
-        self._end_descendants(bash_traps.signal_to_stop)
-        self._end_descendants(lambda _: signal.SIGKILL)
-
-    def _end_descendants(self, choose_signal: Callable[[int], int]) -> None:
         leftovers = process_tree.descendants()
         if not leftovers:  # this system may lack /proc
-            self._signal_command(choose_signal(self._child))
+            self._signal_command(signal.SIGTERM)
         for pid in leftovers:
-            process_tree.send_signal([pid], choose_signal(pid))
+            # Without its `tee`, a trap would die of SIGPIPE at its first output.
+            if not process_tree.is_log_filter(pid):
+                process_tree.send_signal([pid], bash_traps.signal_to_stop(pid))
         process_tree.send_signal(leftovers[::-1], signal.SIGCONT)
+        self._wait_for_leftovers()
+
+        self._signal_command(signal.SIGKILL)
+        process_tree.send_signal(process_tree.descendants(), signal.SIGKILL)
+        self._wait_for_leftovers()
+
+    def _wait_for_leftovers(self) -> None:
         deadline = time.monotonic() + _LEFTOVERS_SECONDS
         while self._has_children and time.monotonic() < deadline:
             self._next_signals(_POLL_SECONDS)
