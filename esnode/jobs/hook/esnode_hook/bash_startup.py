@@ -40,8 +40,8 @@ _STARTUP = """\
     # that command would miss it. So the relay is set only if the code may set a trap anyway.
     case " ${{BASH_EXECUTION_STRING-trap }}" in *[![:alnum:]_./-]trap[[:space:]]*)
         _esnode_last_argument=$_
+        # `trap -p` prints the words: trap -- ACTION SIGNAL. A DEBUG trap must not add any.
         trap '
-            # This yields the words: trap -- ACTION SIGNAL. A DEBUG trap must not add any.
             eval "_esnode_trap=($({{ trap -p {name} >&3; }} 3>&1 >/dev/null))"
             [[ ${{_esnode_trap[2]--}} != - ]] || exit {code}
             (exit {code}) || eval "${{_esnode_trap[2]}}"
