@@ -1,7 +1,8 @@
 """Other projects' unmodified scripts resume exactly, or the job says why not.
 
 TRL's package has scripts. For the others, UPSTREAM_SCRIPTS names a folder with clones of their
-repositories, and the training environment needs their libraries.
+repositories, and the training environment needs their libraries. The cases fit the examples of
+Sentence Transformers 5.3, and Lightning's examples need gym 0.23, pygame and requests.
 """
 
 import contextlib
