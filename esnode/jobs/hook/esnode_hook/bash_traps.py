@@ -21,10 +21,11 @@ _EXIT = 0
 """The number by which `trap` knows EXIT."""
 _TRAP_COMMAND = re.compile(
     r"""\btrap[ \t]+(?:--[ \t]+)?
-    (?:'[^']*' | "(?:\\.|[^"\\])*" | [^\s'"-]\S*)  # an action, but not the `-` that removes one
+    (?:'[^']*' | "(?:\\.|[^"\\])*" | [^\s'"-]\S*)
     ((?:[ \t]+\w+)+)""",
     re.VERBOSE | re.DOTALL,
 )
+"""Matches `trap ACTION SIGNAL...`, but not `trap - SIGNAL`, which removes a trap."""
 
 
 def signal_to_stop(pid: int) -> int:
