@@ -36,7 +36,8 @@ _SAME_COMMAND = r"(?:[^\n;|&]|\\\n)*?"
 """Matches further text of one shell command, including continued lines."""
 _CHOICES_IN_SCRIPTS = (
     # An assignment of anything but an empty value, -1, or a part of the job's own variables.
-    rf"""(?:\w*\[["'])?{_SELECTING_VARIABLE}(?:["']\] *= *(?!=)|=)"""
+    # Trying `environ[` from inside each word would take quadratic time on embedded data.
+    rf"""(?:(?<!\w)\w*\[["'])?{_SELECTING_VARIABLE}(?:["']\] *= *(?!=)|=)"""
     rf"""(?:(?=["']?\d)|(?![^\n;]*(?:_VISIBLE_DEVICES|{UUIDS_VARIABLE})))"""
     r"""["']?[\w$][^\s;]*""",
     rf"(?:\bunset|\benv +-u) +{_SELECTING_VARIABLE}",

@@ -4,6 +4,8 @@ esnode rewrites them to name the job's own GPUs, or refuses them.
 """
 
 import shlex
+import subprocess
+import sys
 
 import pytest
 from hypothesis import given
@@ -97,6 +99,21 @@ def test_removal_of_the_variable_is_refused():
 )
 def test_script_that_chooses_its_gpus_is_recognized(script, is_found):
     assert bool(choice_in_script(script)) == is_found
+
+
+def test_choice_is_found_after_a_megabyte_of_embedded_data():
+    """A quadratic search would take an hour, and only another process can be interrupted in it."""
+    script = f"weights = '{'3f' * 500_000}'\nos.environ['CUDA_VISIBLE_DEVICES'] = '0'"
+    code = (
+        "import sys; from esnode.jobs.model.gpu_options import choice_in_script; "
+        "print(choice_in_script(sys.stdin.read()))"
+    )
+
+    found = subprocess.check_output(
+        [sys.executable, "-c", code], input=script, text=True, timeout=100
+    )
+
+    assert found == "environ['CUDA_VISIBLE_DEVICES'] = '0'\n"
 
 
 @pytest.mark.parametrize(
