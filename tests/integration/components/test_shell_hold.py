@@ -1,5 +1,6 @@
 """After a save for a stop, the shell script around a training runs no further command."""
 
+import itertools
 import shlex
 import signal
 import threading
@@ -7,7 +8,7 @@ import threading
 import psutil
 import pytest
 
-from esnode.jobs.process import processes
+from esnode.jobs.process import processes, shell_hold
 from esnode.jobs.process.local import LocalProcesses
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.job_processes import bench
@@ -108,6 +109,7 @@ def test_crash_during_the_save_is_reported_although_the_shell_hides_it(
     jobs, monkeypatch, delay_seconds
 ):
     send = processes.signal_all
+    clock_readings = itertools.chain([0], itertools.repeat(delay_seconds))
 
     def send_as_on_a_busy_machine(targets, number):
         if number == signal.SIGSTOP:
@@ -116,6 +118,8 @@ def test_crash_during_the_save_is_reported_although_the_shell_hides_it(
             send(targets, number)
 
     monkeypatch.setattr(processes, "signal_all", send_as_on_a_busy_machine)
+    # On this clock, the agent's wait measures only the delay above, and not this machine's load.
+    monkeypatch.setattr(shell_hold, "monotonic_seconds", lambda: next(clock_readings))
     job = start(jobs, f'trap "touch half.pt" EXIT; "$@"; {NEXT}', "signal")
     jobs.path(job, "work/full").touch()
     save(jobs, job)
