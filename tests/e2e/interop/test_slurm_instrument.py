@@ -28,6 +28,7 @@ slow = pytest.mark.slow
 
 MANUAL_COMMAND = "torchrun --standalone --nproc-per-node 2 train.py"
 COUNTER = shlex.join([sys.executable, str(LOOP_COUNTER)])
+EXIT_CODES = {"COMPLETED": 0, "FAILED": 1}
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +45,17 @@ def folder():
         yield Path(name)
 
 
+def folder_with_only_esnode(parent):
+    """Return a folder for the start of PATH.
+
+    It hides any other installation of esnode, but not the `python` of the training environment.
+    """
+    folder = parent / "bin"
+    folder.mkdir()
+    (folder / "esnode").symlink_to(Path(sys.executable).with_name("esnode"))
+    return folder
+
+
 class BatchJob:
     """Runs the manual's batch script with another command, which pauses after each of `steps`."""
 
@@ -53,7 +65,7 @@ class BatchJob:
         self.log = Attempt(folder / "log", tuple(f"step {step}" for step in steps))
         (script,) = (text for text in bash_blocks("jobs/slurm.md") if MANUAL_COMMAND in text)
         variables = {"PATH": SEARCH_PATH, **(variables or {}), **self.log.variables}
-        variables["PATH"] += f":{Path(sys.executable).parent}"
+        variables["PATH"] = f"{folder_with_only_esnode(folder)}:{variables['PATH']}"
         variables |= {"HOME": folder, "TMPDIR": folder, "PYTHONPATH": PROGRAMS}
         exports = ",".join(f"{name}={value}" for name, value in variables.items())
         self.id = slurm.submit(
@@ -63,6 +75,8 @@ class BatchJob:
             *options,
             script=script.replace(MANUAL_COMMAND, command),
         )
+        # A wait for a line then fails as soon as the job has ended, and shows the job's output.
+        self.log.poll = lambda: EXIT_CODES.get(slurm.job(self.id, "State"))
 
     def stop_with(self, *command):
         self.log.wait_for("step 5")
@@ -77,7 +91,7 @@ class BatchJob:
         self._slurm.run("scontrol", "update", f"JobId={self.id}", f"TimeLimit={minutes}")
 
     def wait_for(self, state):
-        ends = (state, "FAILED", "COMPLETED")
+        ends = (state, *EXIT_CODES)
         self._wait(lambda: self._slurm.job(self.id, "State") in ends, state)
         assert self._slurm.job(self.id, "State") == state, self.log.output
 
@@ -180,6 +194,28 @@ def test_requeued_trainer_under_torchrun_repeats_no_step(slurm, folder):
 
     assert_resumes(job, "scontrol", "requeue", steps_count=32)
     assert len(job.log.weights) == 1
+
+
+@slow
+@pytest.mark.parametrize(
+    "stop_command", [("scontrol", "requeue"), ("scancel", "--signal=USR1")], ids=" ".join
+)
+def test_script_with_an_exit_trap_publishes_only_after_the_last_attempt(
+    slurm, folder, stop_command
+):
+    shutil.copy(TRAINER, folder / "train.py")
+    lines = [
+        "trap 'echo $? >>codes' EXIT",
+        "python train.py --steps=32 --rows=256",
+        "echo published >>releases",
+    ]
+    (folder / "run.sh").write_text("\n".join(lines))
+
+    job = BatchJob(slurm, folder, "bash run.sh", variables=training_environment().variables)
+
+    assert_resumes(job, *stop_command, steps_count=32)
+    assert (folder / "releases").read_text() == "published\n"
+    assert (folder / "codes").read_text().split() in (["143", "0"], ["138", "0"])
 
 
 @slow

@@ -46,6 +46,7 @@ _STARTUP = """\
             [[ ${{_esnode_trap[2]--}} != - ]] || exit {code}
             (exit {code}) || eval "${{_esnode_trap[2]}}"
         ' STKFLT
+        {more_traps}
         : "$_esnode_last_argument" # Scripts read `$_` to find out whether they were sourced.
     esac
 }} 2>/dev/null
@@ -56,10 +57,14 @@ _PLAIN_PATH = r"/[\w./+@-]+"
 
 
 def write_startup_file(
-    folder: Path, stop_signal: signal.Signals, own_variables: Mapping[str, str]
+    folder: Path,
+    stop_signal: signal.Signals,
+    own_variables: Mapping[str, str],
+    more_traps: str = "",
 ) -> None:
     """Write the startup file, which also loads the job's own. Raises `OSError`."""
-    text = _STARTUP.format(name=stop_signal.name.removeprefix("SIG"), code=128 + stop_signal)
+    name = stop_signal.name.removeprefix("SIG")
+    text = _STARTUP.format(name=name, code=128 + stop_signal, more_traps=more_traps)
     if own := _own_file(own_variables):
         text += f"if [ -r {own} ]; then . {own}; fi\n"
     replace_file(folder / STARTUP_FILE, os.fsencode(text), mode=0o644)

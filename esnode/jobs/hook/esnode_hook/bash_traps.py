@@ -16,7 +16,7 @@ from .bash_startup import RELAY_SIGNAL
 from .files import read_regular_file
 from .process_tree import parent_of
 
-_SCRIPT_BYTES_MAX = 1 << 20
+SCRIPT_BYTES_MAX = 1 << 20
 _EXIT = 0
 """The number by which `trap` knows EXIT."""
 _TRAP_COMMAND = re.compile(
@@ -64,6 +64,11 @@ def trapped_signals(pid: int) -> frozenset[int] | None:
     # `kill -USR1` and Python's `signal.SIGUSR1` set no trap.
     names = re.findall(r"(?<![\w${.])(?<!\s-)([A-Za-z]\w*)\b(?!=)", code)
     return _numbers(names).union(*trap_commands(code)) - {_EXIT}
+
+
+def sets_exit_trap(code: str) -> bool:
+    """Return whether this text has a `trap` command for EXIT."""
+    return any(_EXIT in numbers for numbers in trap_commands(code))
 
 
 def trap_commands(code: str) -> list[frozenset[int]]:
@@ -115,4 +120,4 @@ def _is_subshell(pid: int) -> bool:
 
 
 def _read(pid: int, name: str) -> str:
-    return read_regular_file(f"/proc/{pid}/{name}", _SCRIPT_BYTES_MAX).decode(errors="replace")
+    return read_regular_file(f"/proc/{pid}/{name}", SCRIPT_BYTES_MAX).decode(errors="replace")

@@ -16,7 +16,16 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from . import bash_startup, cleanup, environment, formats, job_notes, resume_arguments, state_folder
+from . import (
+    bash_shield,
+    bash_startup,
+    cleanup,
+    environment,
+    formats,
+    job_notes,
+    resume_arguments,
+    state_folder,
+)
 from .files import read_document
 from .hash_seed import should_set_hash_seed
 from .job_identity import JobIdentity, UsageError, job_identity
@@ -61,7 +70,8 @@ def run_command(
         temporary = tempfile.TemporaryDirectory(prefix="esnode-instrument-")
         folder = Path(temporary.name)
         hook_folder = provide_hook(folder)
-        bash_startup.write_startup_file(folder, signal.SIGTERM, os.environ)
+        shield = bash_shield.shield_code(command, folder) if "SLURM_JOB_ID" in os.environ else ""
+        bash_startup.write_startup_file(folder, signal.SIGTERM, os.environ, shield)
     except OSError as error:
         message = f"Cannot write a temporary folder: {error}. Set TMPDIR to a writable folder."
         raise UsageError(message) from None

@@ -16,7 +16,7 @@ import signal
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
-from . import bash_traps, process_reports, process_tree, shell_pipes
+from . import bash_shield, bash_traps, process_reports, process_tree, shell_pipes
 from .messages import describe, log
 from .request_file import write_request
 from .shell_choice import shells_to_suspend
@@ -79,6 +79,9 @@ class Supervisor:
         while self._exit_code is None:
             self._handle(self._next_signals(None))
         self._handle_until(lambda: not self._is_training(), _LATE_SIGNAL_SECONDS)
+        if self._stop_signal and bash_shield.has_ended_command(self._folder):
+            # Neither the shield's code nor an `exit 0` in the EXIT trap is the program's choice.
+            self._exit_code, self._is_killed = 128 + self._stop_signal, True
         return Ending(self._exit_code, self._is_killed, self._stop_signal, self._has_saved())
 
     def _handle(self, numbers: list[int]) -> None:
