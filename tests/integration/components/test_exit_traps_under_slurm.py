@@ -6,7 +6,9 @@ The script's EXIT trap must still wait for the save, and must not take the stop 
 import contextlib
 import os
 import signal
+import time
 
+import psutil
 import pytest
 
 from tests.support.harness.agent.agents import wait_until
@@ -25,11 +27,13 @@ SCRIPTS = {
     "background": f'"$@" & wait; {NEXT}',
     "nested shell": f"""sh -c '"$@"; {NEXT}' - "$@"; {NEXT}""",
     "log filter": f'"$@" | tee log; {NEXT}',
+    "subshell": f'(cd .; "$@"; {NEXT}); {NEXT}',
     "own trap for SIGTERM": f"""trap 'exit 143' TERM; "$@"; {NEXT}""",
     "own traps for both signals": f"""trap 'exit 143' TERM USR1; "$@"; {NEXT}""",
 }
 PREPARATION = "echo training; sleep 280"
 """Prints the line that the harness waits for, but nothing can save yet."""
+HANGING_COMMAND = "sh hang.sh"
 
 stop_signals = pytest.mark.parametrize(
     "number", [signal.SIGTERM, signal.SIGUSR1], ids=lambda number: number.name
@@ -38,6 +42,7 @@ stop_signals = pytest.mark.parametrize(
 
 def script_job(folder, text, **variables):
     (folder / "run.sh").write_text(text)
+    (folder / "hang.sh").write_text("echo $$ >pid; exec sleep 280")
     return under_esnode_instrument(folder, 'exec bash run.sh "$@"', **variables)
 
 
@@ -64,6 +69,59 @@ def test_exit_trap_runs_after_the_save_and_sees_the_stop(tmp_path, name, number)
         assert (tmp_path / folder / "last.pt").read_text() == "weights\n"
 
 
+def test_exit_trap_waits_for_the_save_if_the_signal_has_ended_a_subshell_first(tmp_path):
+    (tmp_path / "slow").touch()
+    with script_job(tmp_path, TRAP + SCRIPTS["subshell"], **SLURM) as process:
+        launcher, script, subshell, _ = process_tree(process.pid)
+        for pid in (script, subshell):
+            os.kill(pid, signal.SIGUSR1)
+        wait_until(lambda: not psutil.pid_exists(subshell), seconds=60, why="the subshell's end")
+        os.kill(launcher, signal.SIGUSR1)
+        assert process.stdout.readline() == "saving\n"
+        time.sleep(2)  # longer than the script waits for the launcher's decision
+        (tmp_path / "slow").unlink()
+        assert process.stdout.read() == "saved\n"
+
+    assert (tmp_path / "copy/last.pt").exists()
+
+
+@stop_signals
+@pytest.mark.parametrize("command", ['"$@"', PREPARATION], ids=["training", "preparation"])
+def test_exit_trap_survives_the_end_of_the_scripts_log_filter(tmp_path, command, number):
+    text = f"exec > >(tee log) 2>&1; trap 'echo copying; touch copy' EXIT; {command}; :"
+    with script_job(tmp_path, text, **SLURM) as process:
+        wait_until(lambda: len(process_tree(process.pid)) >= 4, seconds=60, why="the command")
+        signal_as_slurm(process, number)
+        process.wait(timeout=100)
+
+    assert (tmp_path / "copy").exists()
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "trap 'exit 1' TERM; trap - TERM; trap 'touch done' EXIT",
+        "trap 'touch done' EXIT; trap - INT TERM",
+        """trap : EXIT; [ -n "$(trap -p TERM)" ] || trap 'touch done; exit 1' TERM""",
+    ],
+)
+def test_script_that_manages_its_traps_keeps_them(tmp_path, lines):
+    with script_job(tmp_path, f"{lines}; {PREPARATION}; :", **SLURM) as process:
+        wait_for_preparation(process)
+        signal_as_slurm(process, signal.SIGTERM)
+        process.wait(timeout=100)
+
+    assert (tmp_path / "done").exists()
+
+
+def test_watchdog_still_ends_its_script(tmp_path):
+    watchdog = "(until [ -s pid ]; do sleep 0.1; done; kill $$) &"
+    text = f"trap 'kill $(<pid)' EXIT; echo training; {watchdog} {HANGING_COMMAND}; :"
+
+    with script_job(tmp_path, text, **SLURM) as process:
+        assert process.wait(timeout=100) == 143
+
+
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 137), (signal.SIGUSR1, 138)])
 def test_stop_before_the_training_is_no_success_and_earns_no_restart(tmp_path, number, code):
     trap = """trap 'status=$?; sleep 0.2; echo "code $status $1"; exit 0' EXIT"""
@@ -87,11 +145,17 @@ def test_kill_still_ends_other_commands_at_once(tmp_path, trap, variables):
             os.kill(sleep, signal.SIGKILL)
 
 
-def test_kill_still_ends_a_helper_script_with_a_trap(tmp_path):
-    (tmp_path / "monitor.sh").write_text("trap : EXIT; sh -c 'echo $$ >pid; exec sleep 280'; :")
-    helper = "bash monitor.sh & until [ -s pid ]; do sleep 0.1; done"
-    text = f'trap : EXIT; echo training; {helper}; kill $!; wait $!; echo "code $?"; kill $(<pid)'
+@pytest.mark.parametrize("start", ["bash monitor.sh &", "setsid -f sh detached.sh;"])
+def test_kill_still_ends_a_helper_script_with_a_trap(tmp_path, start):
+    monitor = f"trap 'kill $(<pid); touch ended' EXIT; echo $$ >monitor; {HANGING_COMMAND}; :"
+    (tmp_path / "monitor.sh").write_text(monitor)
+    # The launcher has adopted this helper by the time its bash starts.
+    (tmp_path / "detached.sh").write_text("sleep 0.2; exec bash monitor.sh")
+    text = f"""
+        trap : EXIT; echo training
+        {start} until [ -s pid ]; do sleep 0.1; done
+        kill $(<monitor); until [ -e ended ]; do sleep 0.1; done
+    """
 
     with script_job(tmp_path, text, **SLURM) as process:
         assert process.wait(timeout=100) == 0
-        assert process.stdout.read() == "code 143\n"

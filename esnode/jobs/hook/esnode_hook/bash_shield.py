@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from .bash_traps import SCRIPT_BYTES_MAX, sets_exit_trap
 from .files import read_regular_file
-from .signal_shield import PASSING_FILE
+from .signal_shield import PASSING_FILE, SAVING_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -28,32 +28,54 @@ _EXITED_FILE = "shield-exited"
 _SCRIPT_POSITION_MAX = 16
 """Later words of a command are taken for arguments, which may name thousands of files."""
 
+_SHIELD = """
+        # The variable excludes a detached helper, whose parent is the launcher too.
+        if [[ $PPID == {launcher} && ${{_esnode_shielded_pid:=$$}} == "$$" ]]; then
+            export _esnode_shielded_pid
+            # Unless an EXIT trap comes first, bash skips it after the script's `trap - TERM`.
+            trap : EXIT; trap - EXIT
+            {traps}
+        fi
+"""
 # No function wraps this action, because the EXIT trap would see that function's arguments.
 _ACTION = """
-    # During this second, a launcher that has the signal too suspends the script for the save.
-    for _ in {{1..10}}; do [[ -e {passing} ]] || sleep 0.1 || :; done
-    trap : TERM USR1 STKFLT # The launcher's own signal must not interrupt the EXIT trap.
-    true >|{exited} || :
+    {{ # Keep these commands out of the trace of `bash -x`.
+        trap : TERM USR1 PIPE STKFLT # No further signal may interrupt the EXIT trap.
+        # Wait a second for the launcher's decision, which never comes if only bash has the signal.
+        for _ in {{1..10}}; do [[ -e {saving} || -e {passing} ]] || sleep 0.1 || :; done
+        while [[ -e {saving} ]]; do sleep 0.1 || :; done
+        true >|{exited} || :
+    }} 2>/dev/null
     exit {code}
 """
+_SHIELDED_SIGNALS = (signal.SIGTERM, signal.SIGUSR1, signal.SIGPIPE)
+"""SIGPIPE follows if Slurm's signal has ended the `tee` that reads the script's output."""
 
 
 def shield_code(command: Sequence[str], folder: Path) -> str:
-    """Return the lines for bash's startup file; none if the command sets no EXIT trap."""
-    if not any(map(sets_exit_trap, _possible_scripts(command))):
+    """Return the lines for bash's startup file; none if the command should have no shield."""
+    if not any(map(_needs_shield, _possible_scripts(command))):
         return ""
-    passing, exited = (shlex.quote(str(folder / name)) for name in (PASSING_FILE, _EXITED_FILE))
-    lines = []
-    for number in (signal.SIGTERM, signal.SIGUSR1):
-        action = _ACTION.format(passing=passing, exited=exited, code=128 + number)
-        trap = f"trap {shlex.quote(action)} {number.name.removeprefix('SIG')}"
-        lines.append(f"[[ $PPID != {os.getpid()} ]] || {trap}")
-    return "\n".join(lines)
+    files = {"saving": SAVING_FILE, "passing": PASSING_FILE, "exited": _EXITED_FILE}
+    paths = {key: shlex.quote(str(folder / name)) for key, name in files.items()}
+    traps = []
+    for number in _SHIELDED_SIGNALS:
+        action = _ACTION.format(code=128 + number, **paths)
+        traps.append(f"trap {shlex.quote(action)} {number.name}")
+    return _SHIELD.format(launcher=os.getpid(), traps="\n".join(traps))
 
 
 def has_ended_command(folder: Path) -> bool:
     """Return whether the command has exited through the shield, instead of dying of the signal."""
     return (folder / _EXITED_FILE).exists()
+
+
+def _needs_shield(code: str) -> bool:
+    # The shield would delay a watchdog's `kill $$` until the command that hangs has exited.
+    may_kill_itself = "kill" in code and "$$" in code
+    # Such a script would append its own action to the shield's `exit`, or set none.
+    reads_traps = "trap -p" in code
+    return sets_exit_trap(code) and not (may_kill_itself or reads_traps)
 
 
 def _possible_scripts(command: Sequence[str]) -> Iterator[str]:
