@@ -114,6 +114,31 @@ def test_script_that_manages_its_traps_keeps_them(tmp_path, lines):
     assert (tmp_path / "done").exists()
 
 
+@pytest.mark.parametrize("outer", ["", "trap : EXIT"], ids=["plain", "with a trap"])
+def test_exit_trap_of_an_inner_script_is_not_interrupted(tmp_path, outer):
+    (tmp_path / "inner.sh").write_text("""trap 'sleep 0.2; touch done' EXIT; "$@"; :""")
+    (tmp_path / "slow").touch()
+    with script_job(tmp_path, f'{outer}\nbash inner.sh "$@"; :', **SLURM) as process:
+        # The launcher suspends the scripts before Slurm's signal reaches them.
+        process.terminate()
+        assert process.stdout.readline() == "saving\n"
+        signal_as_slurm(process, signal.SIGTERM)
+        (tmp_path / "slow").unlink()
+        process.wait(timeout=100)
+
+    assert (tmp_path / "done").exists()
+
+
+@stop_signals
+def test_signal_for_the_launcher_alone_stops_the_script_too(tmp_path, number):
+    with script_job(tmp_path, TRAP + SCRIPTS["next line"], **SLURM) as process:
+        process.send_signal(number)
+        assert process.stdout.read() == "saving\nsaved\n"
+
+    assert (process.returncode, (tmp_path / "code").read_text()) == (143, "143\n")
+    assert (tmp_path / "copy/last.pt").exists()
+
+
 def test_watchdog_still_ends_its_script(tmp_path):
     watchdog = "(until [ -s pid ]; do sleep 0.1; done; kill $$) &"
     text = f"trap 'kill $(<pid)' EXIT; echo training; {watchdog} {HANGING_COMMAND}; :"

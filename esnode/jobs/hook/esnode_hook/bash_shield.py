@@ -35,8 +35,12 @@ _SHIELD = """
             # Unless an EXIT trap comes first, bash skips it after the script's `trap - TERM`.
             trap : EXIT; trap - EXIT
             {traps}
+        else
+            {no_relay}
         fi
 """
+_NO_RELAY = "trap - STKFLT"
+"""Slurm's signal kills any other bash, whose EXIT trap the relay would then interrupt."""
 # No function wraps this action, because the EXIT trap would see that function's arguments.
 _ACTION = """
     {{ # Keep these commands out of the trace of `bash -x`.
@@ -53,16 +57,16 @@ _SHIELDED_SIGNALS = (signal.SIGTERM, signal.SIGUSR1, signal.SIGPIPE)
 
 
 def shield_code(command: Sequence[str], folder: Path) -> str:
-    """Return the lines for bash's startup file; none if the command should have no shield."""
+    """Return the lines that bash's startup file needs under Slurm."""
     if not any(map(_needs_shield, _possible_scripts(command))):
-        return ""
+        return _NO_RELAY
     files = {"saving": SAVING_FILE, "passing": PASSING_FILE, "exited": _EXITED_FILE}
     paths = {key: shlex.quote(str(folder / name)) for key, name in files.items()}
     traps = []
     for number in _SHIELDED_SIGNALS:
         action = _ACTION.format(code=128 + number, **paths)
         traps.append(f"trap {shlex.quote(action)} {number.name}")
-    return _SHIELD.format(launcher=os.getpid(), traps="\n".join(traps))
+    return _SHIELD.format(launcher=os.getpid(), traps="\n".join(traps), no_relay=_NO_RELAY)
 
 
 def has_ended_command(folder: Path) -> bool:
