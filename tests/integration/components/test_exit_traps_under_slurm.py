@@ -8,11 +8,10 @@ import os
 import signal
 import time
 
-import psutil
 import pytest
 
 from tests.support.harness.agent.agents import wait_until
-from tests.support.harness.jobs.wrapped_training import NEXT, under_esnode_instrument
+from tests.support.harness.jobs.wrapped_training import NEXT, is_suspended, under_esnode_instrument
 from tests.support.harness.training.hooked_jobs import process_tree
 
 SLURM = {"SLURM_JOB_ID": "7"}
@@ -71,13 +70,19 @@ def test_exit_trap_runs_after_the_save_and_sees_the_stop(tmp_path, name, number)
 
 def test_exit_trap_waits_for_the_save_if_the_signal_has_ended_a_subshell_first(tmp_path):
     (tmp_path / "slow").touch()
-    with script_job(tmp_path, TRAP + SCRIPTS["subshell"], **SLURM) as process:
+    (tmp_path / "tmp").mkdir()
+    variables = SLURM | {"TMPDIR": str(tmp_path / "tmp")}
+    with script_job(tmp_path, TRAP + SCRIPTS["subshell"], **variables) as process:
         launcher, script, subshell, _ = process_tree(process.pid)
+        os.kill(script, signal.SIGSTOP)  # so that the launcher's speed does not matter
+        wait_until(lambda: is_suspended(script), seconds=60, why="the suspended script")
         for pid in (script, subshell):
             os.kill(pid, signal.SIGUSR1)
-        wait_until(lambda: not psutil.pid_exists(subshell), seconds=60, why="the subshell's end")
+        wait_until(lambda: len(process_tree(script)) == 2, seconds=60, why="the orphaned training")
         os.kill(launcher, signal.SIGUSR1)
         assert process.stdout.readline() == "saving\n"
+        wait_until(lambda: list(tmp_path.glob("tmp/*/saving")), seconds=60, why="the decision")
+        os.kill(script, signal.SIGCONT)
         time.sleep(2)  # longer than the script waits for the launcher's decision
         (tmp_path / "slow").unlink()
         assert process.stdout.read() == "saved\n"
