@@ -30,7 +30,7 @@ SCRIPTS = {
     "own trap for SIGTERM": f"""trap 'exit 143' TERM; "$@"; {NEXT}""",
     "own traps for both signals": f"""trap 'exit 143' TERM USR1; "$@"; {NEXT}""",
 }
-PREPARATION = "echo training; sleep 280"
+PREPARATION = "sh -c 'echo training; exec sleep 280'"
 """Prints the line that the harness waits for, but nothing can save yet."""
 HANGING_COMMAND = "sh hang.sh"
 
@@ -142,6 +142,22 @@ def test_signal_for_the_launcher_alone_stops_the_script_too(tmp_path, number):
 
     assert (process.returncode, (tmp_path / "code").read_text()) == (143, "143\n")
     assert (tmp_path / "copy/last.pt").exists()
+
+
+@stop_signals
+def test_signal_for_the_launcher_alone_stops_a_script_that_is_not_training(tmp_path, number):
+    trap = """trap 'status=$?; sleep 0.2 && echo "code $status"' EXIT"""
+    with script_job(tmp_path, f"{trap}; {PREPARATION}; {NEXT}", **SLURM) as process:
+        process.send_signal(number)
+        process.wait(timeout=100)
+        assert process.stdout.read() == f"code {128 + number}\n"
+
+
+def test_script_with_its_own_trap_decides_which_commands_get_the_signal(tmp_path):
+    forward = """trap 'kill $!; wait $!; echo "code $?"' USR1"""
+    with script_job(tmp_path, f"trap : EXIT; {forward}; {PREPARATION} & wait", **SLURM) as process:
+        process.send_signal(signal.SIGUSR1)
+        assert process.stdout.read() == "code 143\n"
 
 
 def test_watchdog_still_ends_its_script(tmp_path):

@@ -16,7 +16,8 @@ import shutil
 import signal
 from typing import TYPE_CHECKING
 
-from .bash_traps import SCRIPT_BYTES_MAX, sets_exit_trap
+from . import bash_traps, process_tree
+from .bash_startup import RELAY_SIGNAL
 from .files import read_regular_file
 from .signal_shield import PASSING_FILE, SAVING_FILE
 
@@ -74,12 +75,27 @@ def has_ended_command(folder: Path) -> bool:
     return (folder / _EXITED_FILE).exists()
 
 
+def processes_to_signal_too(command: int, number: int, folder: Path) -> list[int]:
+    """Return the command's children if the shield handles this signal; otherwise none.
+
+    The shield acts only once the script's foreground command has exited. If the signal was sent to
+    the launcher alone, that command knows nothing of the stop.
+    """
+    # Under Slurm, only a shielded script has the relay.
+    if "SLURM_JOB_ID" not in os.environ or bash_traps.signal_to_stop(command) != RELAY_SIGNAL:
+        return []
+    has_own_trap = number in (bash_traps.trapped_signals(command) or ())
+    if has_own_trap or has_ended_command(folder):
+        return []
+    return [pid for pid in process_tree.descendants() if process_tree.parent_of(pid) == command]
+
+
 def _needs_shield(code: str) -> bool:
     # The shield would delay a watchdog's `kill $$` until the command that hangs has exited.
     may_kill_itself = "kill" in code and "$$" in code
     # Such a script would append its own action to the shield's `exit`, or set none.
     reads_traps = "trap -p" in code
-    return sets_exit_trap(code) and not (may_kill_itself or reads_traps)
+    return bash_traps.sets_exit_trap(code) and not (may_kill_itself or reads_traps)
 
 
 def _possible_scripts(command: Sequence[str]) -> Iterator[str]:
@@ -88,6 +104,6 @@ def _possible_scripts(command: Sequence[str]) -> Iterator[str]:
     yield from words
     inner_words = " ".join(words).split()[:_SCRIPT_POSITION_MAX]  # as in `bash -lc "./run.sh 1"`
     for path in {shutil.which(command[0]) or "", *words, *inner_words}:
-        content = read_regular_file(path, SCRIPT_BYTES_MAX)
+        content = read_regular_file(path, bash_traps.SCRIPT_BYTES_MAX)
         if b"\0" not in content:
             yield content.decode(errors="replace")

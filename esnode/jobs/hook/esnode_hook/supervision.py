@@ -107,19 +107,26 @@ class Supervisor:
             reason = self._why_to_run_on() if is_warning else ""
             if reason:
                 log(f"SIGUSR1 received, but {reason}; it may run until its time limit")
-            self._pass_signals(may_run_on=bool(reason))
-            self._signal_command(number)
+            self._pass_on(number, may_run_on=bool(reason))
             return
         log(f"{signal.Signals(number).name} received; saving at the next step")
         while self._is_training():
             others = set(self._next_signals(_POLL_SECONDS)) - set(self._stop_signals)
             self._handle(sorted(others))
-        self._pass_signals()
         if not self._has_saved():
-            self._signal_command(number)
+            self._pass_on(number)
             process_tree.send_signal(shells[::-1], signal.SIGCONT)
             return
+        self._pass_signals()
         self._end_leftovers()
+
+    def _pass_on(self, number: int, *, may_run_on: bool = False) -> None:
+        """Let a stop signal have its usual effect on the command."""
+        # Listed first, so that the commands of a script's EXIT trap are not among them.
+        others = bash_shield.processes_to_signal_too(self._child, number, self._folder)
+        self._pass_signals(may_run_on=may_run_on)
+        self._signal_command(number)
+        process_tree.send_signal(others, number)
 
     def _training_pids(self) -> list[int]:
         reports = process_reports.read_reports(self._folder)
