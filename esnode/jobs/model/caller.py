@@ -17,7 +17,8 @@ _SEVERAL_NODES = "JOB_SEVERAL_NODES_FOR_ESNODE"
 _OUTSIDE_SESSION = "JOB_OUTSIDE_SESSION_FOR_ESNODE"
 _SCRIPTS = "JOB_SCRIPTS_FOR_ESNODE"
 _OWN_CHECKPOINT = "JOB_OWN_CHECKPOINT_FOR_ESNODE"
-FILE_VARIABLES = (_FILES, _SCRIPTS)
+PROJECT_VARIABLE = "JOB_PROJECT_FOR_ESNODE"
+FILE_VARIABLES = (_FILES, _SCRIPTS, PROJECT_VARIABLE)
 CALLER_VARIABLES = (
     _UMASK, _LIMITS, _DIRECTORY, *FILE_VARIABLES, _SEVERAL_NODES, _OUTSIDE_SESSION, _OWN_CHECKPOINT,
 )  # fmt: skip
@@ -49,6 +50,8 @@ class CallerProcess(NamedTuple):
     """The command or its scripts address a tmux or screen session that they do not start."""
     scripts: Mapping[str, str] = {}
     """The `files` that the command runs, each packed; empty for one that is too large to store."""
+    project: str = ""
+    """Says where the project's other files are stored; empty if they are not."""
     needs_own_checkpoint: bool = False
     """The submission is refused if another job needs the same checkpoint directory."""
 
@@ -65,14 +68,15 @@ class CallerProcess(NamedTuple):
         }
 
     def file_variables(self) -> dict[str, str]:
-        """Return the variables for `files` and `scripts`."""
+        """Return the variables for `files`, `scripts` and `project`."""
         files = _encode_files(self.files)
         scripts = "".join(
             f"{self.scripts[path]}:{quote(path)},"
             for path in _decode_files(files)
             if path in self.scripts
         )
-        return {name: text for name, text in ((_FILES, files), (_SCRIPTS, scripts)) if text}
+        texts = {_FILES: files, _SCRIPTS: scripts, PROJECT_VARIABLE: self.project}
+        return {name: text for name, text in texts.items() if text}
 
 
 def caller_process(environment: Mapping[str, str]) -> CallerProcess:
@@ -89,6 +93,7 @@ def caller_process(environment: Mapping[str, str]) -> CallerProcess:
         directory=directory if directory.startswith("/") else None,
         files=files,
         scripts={path: packed for path, packed in scripts.items() if path in files},
+        project=environment.get(PROJECT_VARIABLE, ""),
         needs_own_checkpoint=environment.get(_OWN_CHECKPOINT) == "1",
         has_several_nodes=environment.get(_SEVERAL_NODES) == "1",
         uses_outside_session=environment.get(_OUTSIDE_SESSION) == "1",

@@ -241,6 +241,7 @@ def launch_document(
         "umask": caller.umask,
         "files": dict(caller.files),
         "scripts": dict(caller.scripts),
+        "project": caller.project,
         "socket_directories": sorted(set((sockets or {}).values())),
         "limits": dict(inherited.limits),
         "notes": list(inherited.notes),
