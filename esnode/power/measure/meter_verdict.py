@@ -1,6 +1,7 @@
 """What power control may conclude from a meter in one tick, and what the next agent must know."""
 
 from enum import Enum
+from math import inf
 
 import msgspec
 
@@ -55,6 +56,11 @@ class MeterVerdict:
     """The bounds that the last reading alone gives."""
     period_seconds: float = 0.0
     """The meter's value describes the load at some time within this many seconds before now."""
+
+    @property
+    def may_raise_cap(self) -> bool:
+        """Whether the draw has an upper bound. The first value of a fit gives none."""
+        return self.draw is not None and self.draw.high_watts < inf
 
     @property
     def problem(self) -> str:

@@ -11,8 +11,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
+from cluster.base.structs import replace
 from esnode.model.readings.power import METER_AGE_SECONDS_MAX
 from esnode.model.readings.snapshot import NodePower, PowerState
 from esnode.power.measure.frozen_meter import FreezeDetector
@@ -59,7 +58,9 @@ class NodeMeterCheck:
     A frozen meter is trusted again as soon as its value changes.
 
     The estimator starts over when the meter or the devices change, and in each new agent.
-    `held_values` carries the distrust through all of those.
+    `held_values` carries the distrust through all of those. A meter can also freeze just before
+    such a start, when nothing is known against it yet. Its first value may then describe any
+    earlier load, so that value is shown and may lower a cap, but gives no upper bound.
     """
 
     def __init__(self, *, subject: str = "node", steady_ratio: float = STEADY_RATIO) -> None:
@@ -176,11 +177,15 @@ class NodeMeterCheck:
             return MeterVerdict(state=state, subject=self._subject)
         if (draw := estimator.estimate(now)) is None:
             return MeterVerdict(state=MeterState.STARTING, subject=self._subject)
+        evidence = estimator.evidence
+        if not estimator.timing.has_changed:
+            draw = replace(draw, high_watts=inf)
+            evidence = evidence and replace(evidence, high_watts=None)
         return MeterVerdict(
             state=state,
             subject=self._subject,
             draw=draw,
-            evidence=estimator.evidence,
+            evidence=evidence,
             period_seconds=estimator.reach_seconds,
         )
 

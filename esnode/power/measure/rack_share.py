@@ -39,7 +39,7 @@ class NodeLine(NamedTuple):
 
     base_watts: float
     high_base_watts: float
-    """For feedback that must not underestimate."""
+    """For feedback that must not underestimate; infinite until the meter's value has changed."""
     slope: float
 
 

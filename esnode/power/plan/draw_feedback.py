@@ -232,11 +232,12 @@ class NodeDrawTracker:
 
     def tuned_cap_watts(self, devices: PowerDevices, draw_watts: int, now: float) -> int | None:
         """Return the cap under which busy devices would draw this much; None without feedback."""
-        if self.feedback_source == "node_meter":
+        line = self._line
+        if self.feedback_source == "node_meter" and self.meter.verdict.may_raise_cap:
             fit = self.meter.estimator.fit
             base_watts, _ = fit.predict(0.0, now)
             devices_watts = (draw_watts - base_watts) / fit.slope
-        elif self.feedback_source == "rack_meter" and (line := self._line):
+        elif self.feedback_source == "rack_meter" and line and line.high_base_watts < inf:
             devices_watts = (draw_watts - line.base_watts) / line.slope + self._cpu_watts
         else:
             return None if self.feedback_source is None else draw_watts

@@ -28,8 +28,8 @@ class MeteredServer:
         self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(seed))
         self._fans = Fans(parse_sensors(sensors))
         self.other_watts, self.fans_ratio, self.now = TRUE_WATTS, fans_ratio, 0
-        self.has_meter = True
-        self.is_frozen, self.lost, self._shown_watts = False, (), 0.0
+        self.has_meter, self.meter_source = True, "dcmi"
+        self.is_frozen, self.lost, self.shown_watts = False, (), 0.0
         self.wrong_watts = 0
         """If not 0, the meter shows about this much, whatever the server draws."""
         self.limit_watts, self.idle_gpus = LIMIT_WATTS, ()
@@ -85,13 +85,13 @@ class MeteredServer:
             true_watts = (sum(draws[name] for name in working) + fans_watts) / 0.92
             reading_watts = self.meter.read(true_watts, self.now)
             if not self.is_frozen:
-                self._shown_watts = reading_watts
-            shown_watts = self.wrong_watts + self.now % 7 if self.wrong_watts else self._shown_watts
+                self.shown_watts = reading_watts
+            shown_watts = self.wrong_watts + self.now % 7 if self.wrong_watts else self.shown_watts
             snapshot = snapshot_of(
                 {name: draws[name] for name in working}, shown_watts, self.limit_watts
             )
-            if not self.has_meter:
-                snapshot = replace(snapshot, power=PowerState())
+            meter = replace(snapshot.power.node, source=self.meter_source)
+            snapshot = replace(snapshot, power=PowerState(node=meter if self.has_meter else None))
             self.devices.record_loads(device_loads(snapshot), self.now)
             self.draw = self.tracker.observe(snapshot, self.devices, is_settled=False, now=self.now)
             self.sources.append(self.tracker.feedback_source)

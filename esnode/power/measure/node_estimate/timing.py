@@ -74,6 +74,11 @@ class MeterTiming:
         """Lag plus half the window; None until the readings have shown it."""
 
     @property
+    def has_changed(self) -> bool:
+        """Whether the meter has shown a second value."""
+        return self.changed_seconds > self._first_seconds
+
+    @property
     def period_seconds(self) -> float | None:
         """The time between new values; None until it has been seen."""
         if len(self._intervals) < 3:
@@ -107,7 +112,7 @@ class MeterTiming:
         if watts != self._watts:
             if self._watts is None:
                 self._first_seconds = at_seconds
-            elif self.changed_seconds > self._first_seconds:  # the first value's age is unknown
+            elif self.has_changed:  # the first value's age is unknown
                 self._intervals.append(at_seconds - self.changed_seconds)
             self._watts = watts
             self.changed_seconds = at_seconds

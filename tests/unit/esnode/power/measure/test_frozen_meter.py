@@ -221,3 +221,51 @@ def test_stuck_value_below_the_gpus_draw_is_not_reported():
 
     assert server.draw.watts >= (4 * 700 + TRUE_WATTS) / 0.92
     assert server.draw.is_estimated
+
+
+def swap_meter(server, gpu_watts):
+    server.meter_source = "psu"
+    server.run(1, gpu_watts)
+    server.meter_source = "dcmi"
+
+
+@pytest.mark.parametrize("sensors", ["realistic", "period=10,mean=10,step=14"])
+@pytest.mark.parametrize("new_fit", [lambda server, _: server.crash(), return_gpu, swap_meter])
+def test_first_value_of_a_fit_is_shown_but_raises_no_cap(sensors, new_fit):
+    server = server_with(sensors)
+    server.run(12, 200)
+    server.is_frozen = True
+    server.run(5, 200)
+
+    new_fit(server, LIMIT_WATTS)
+    for _ in range(1200):
+        server.run(1)
+        assert server.tracker.feedback_watts >= server.tracker.bound_watts - 1
+
+    server.is_frozen = False
+    server.other_watts = TRUE_WATTS - 300
+    server.run(900)
+    assert server.tracker.feedback_watts < server.tracker.bound_watts - 200
+
+
+def test_first_value_of_a_fit_lowers_no_learned_reserve():
+    server = MeteredServer()
+    learned_watts = server.reserve_watts
+    server.is_frozen, server.shown_watts = True, 2200.0
+
+    server.crash()
+    server.run(1200)
+
+    assert server.draw.watts == 2200
+    assert server.reserve_watts == learned_watts
+
+
+def test_first_value_of_a_fit_may_raise_the_reserve():
+    server = server_with("ideal")
+    server.other_watts = TRUE_WATTS + 2000
+
+    server.crash()
+    server.run(900)
+
+    assert not server.tracker.meter.verdict.may_raise_cap
+    assert server.reserve_watts > TRUE_WATTS + 1500

@@ -4,6 +4,7 @@ The PDU's readings are delayed. Budget previews use the learned ratio.
 """
 
 import random
+from math import inf
 
 import pytest
 
@@ -59,3 +60,23 @@ def test_rise_that_began_before_the_first_reading_teaches_no_slope(first_second,
 @pytest.mark.parametrize("first_second", [20, 140, 180])
 def test_rise_that_the_agent_saw_whole_teaches_the_slope(first_second, seed):
     assert reported_slope(first_second, seed) == pytest.approx(1 / EFFICIENCY_RATIO, abs=0.03)
+
+
+def test_racks_meter_gives_no_upper_bound_until_its_value_has_changed():
+    share = RackShare()
+    member = RackMember(
+        gpu_watts=BUSY_WATTS,
+        gpu_maximum_watts=5600,
+        reserve_watts=2830,
+        metered_watts=None,
+        age_seconds=0.3,
+    )
+
+    def line_at(now, watts, nodes=tuple(LOADED_AT)):
+        reading = NodePower(power_watts=watts, source="pdu", is_estimated=False, age_seconds=0)
+        members = dict.fromkeys(nodes, member)
+        return share.update(RackSample(own_id=nodes[0], members=members, reading=reading), now)
+
+    assert {line_at(now, 15_000).high_base_watts for now in range(900)} == {inf}
+    assert line_at(900, 15_010).high_base_watts < inf
+    assert line_at(901, 15_010, (min(LOADED_AT), NodeId(b"c" * 16))).high_base_watts == inf
