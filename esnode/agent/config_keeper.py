@@ -5,7 +5,7 @@ acquired a mistake since it last started. `invalid_config` then runs it with the
 can hold secrets, so an agent without a budget stores nothing.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +31,11 @@ def config_path(state_folder: Path) -> Path:
     return state_folder / "last-valid-config.json"
 
 
+def without_token(written: Mapping[str, object]) -> dict[str, object]:
+    """Leave out the token for control over TCP, because the invalid file may have revoked it."""
+    return {name: value for name, value in written.items() if name != "orchestrator.token"}
+
+
 class ConfigKeeper:
     """Keeps the file up to date, and reports when the agent runs from it."""
 
@@ -48,16 +53,20 @@ class ConfigKeeper:
         while True:
             loaded = self._current()
             is_due = loaded is not stored and self._marker.exists and not loaded.problems
-            if is_due and await self._file.save(StoredConfig(written=dict(loaded.written))):
+            written = without_token(loaded.written)
+            if is_due and await self._file.save(StoredConfig(written=written)):
                 stored = loaded
             await next_snapshot(_CHECK_SECONDS)
 
     def problem(self) -> str:
         """Name the mistakes in the configuration, if the agent has started despite them."""
-        if not (problems := self._current().problems):
+        loaded = self._current()
+        if not loaded.problems:
             return ""
-        mistakes = "; ".join(problems)
+        mistakes = "; ".join(loaded.problems)
         end = "" if mistakes.endswith("?") else "."
+        if loaded.config.orchestrator_enabled:
+            end += " No token is accepted for control over TCP."
         return (
             f"The configuration is invalid, so the last valid one applies: {mistakes}{end} "
             "Correct it, and restart the agent"

@@ -15,7 +15,7 @@ import trio
 from cluster.base import system
 from cluster.base.structs import replace
 from esnode.agent.assembly.power import make_marker, make_power_controller
-from esnode.agent.config_keeper import StoredConfig, config_path
+from esnode.agent.config_keeper import StoredConfig, config_path, without_token
 from esnode.agent.readiness import SystemdReadiness
 from esnode.base import log as log_setup
 from esnode.base.gate_socket import serve_gate_reason
@@ -62,8 +62,9 @@ def _last_valid_config(folder: Path, error: ConfigError) -> LoadedConfig | None:
     written = trio.run(StateFile(path, StoredConfig).load).written
     if written is None:
         return None
+    flags = without_token(written) | {"state_dir": str(folder)}  # 0.12.0 stored the token
     try:
-        loaded = load(flags=written | {"state_dir": str(folder)}, environment={}, file=None)
+        loaded = load(flags=flags, environment={}, file=None)
     except ConfigError:  # another release has stored it
         return None
     origins = {

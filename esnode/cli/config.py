@@ -6,13 +6,14 @@ import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from difflib import get_close_matches
+from functools import partial
 from pathlib import Path
 from typing import Any, NotRequired, TypedDict
 
 import click
 
 from cluster.base import system
-from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail, socket_option
+from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail, flags_given, socket_option
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.remote import require_local, require_local_option
 from esnode.cli.shared.text import echo, fitted
@@ -22,10 +23,12 @@ from esnode.config.load import (
     SYSTEM_FILE,
     ConfigError,
     LoadedConfig,
+    agent_folder,
     current_directory,
     distrusted_file,
     find_file,
     load,
+    load_valid_part,
     simulated_hardware_file,
     state_directory,
     user_file,
@@ -228,7 +231,7 @@ def _unset(ctx: click.Context, names: tuple[str, ...]) -> None:
     try:
         named = _named_file(ctx)
         file = named or _file_to_edit(names)
-        removed = unset_keys(file, names)
+        removed = unset_keys(file, names, partial(_keep_budget_enforced, ctx, file))
     except ConfigError as error:
         fail(*error.problems, code=EXIT_USAGE)
     if removed:
@@ -255,7 +258,7 @@ def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
         named = _named_file(ctx)
         file = named or _file_to_edit(changes)
         was_public = _is_public(file)
-        set_keys(file, changes)
+        set_keys(file, changes, partial(_keep_budget_enforced, ctx, file))
         written = load(flags={}, environment={}, file=file).config
     except ConfigError as error:
         fail(*error.problems, code=EXIT_USAGE)
@@ -264,6 +267,30 @@ def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
     warn(file_problems(file, changes, is_named=bool(named)))
     warn(setting_problems(written, changes))
     return file
+
+
+def _keep_budget_enforced(ctx: click.Context, file: Path, edited_file: Path) -> None:
+    """Refuse an edit that would stop this node's power capping without naming `power_control`."""
+    flags = flags_given(ctx)
+    before, after = (
+        load_valid_part(flags=flags, environment=os.environ, file=path if path.exists() else None)
+        for path in (file, edited_file)
+    )
+    mode = after.config.power_control
+    is_inherited = after.origins["power_control"].via == "control_mode"
+    if before.config.power_control != "enforce" or mode == "enforce" or not is_inherited:
+        return
+    from esnode.power.enforce.budget_marker import has_marker
+
+    if has_marker(agent_folder(before), os.environ):
+        raise ConfigError(
+            [
+                f"this node enforces a power budget, and control_mode = {mode} would stop its "
+                "power capping, so nothing was changed. To return to the default modes, run "
+                "`esnode config unset control_mode`. To use this mode for the other controllers, "
+                f"run `esnode config set control_mode={mode} power_control=enforce`"
+            ]
+        )
 
 
 def _is_public(file: Path) -> bool:

@@ -3,7 +3,7 @@
 import os
 import stat
 import tempfile
-from collections.abc import Iterable, MutableMapping
+from collections.abc import Callable, Iterable, MutableMapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,8 +21,11 @@ from esnode.config.schema import Key
 from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.config.values import Address, without_credentials
 
+EditCheck = Callable[[Path], None]
+"""Receives a valid copy of the edited file, and raises `ConfigError` to refuse the edit."""
 
-def set_keys(file: Path, changes: dict[str, str]) -> None:
+
+def set_keys(file: Path, changes: dict[str, str], check: EditCheck | None = None) -> None:
     """Write `changes` (key name to value in flag syntax) to `file`, creating it if needed.
 
     The result is validated, then replaces the file atomically with the same mode and owner. A new
@@ -37,10 +40,10 @@ def set_keys(file: Path, changes: dict[str, str]) -> None:
     for name, value in changes.items():
         _set(document, name, value)
     has_secret = any(_is_secret(name, value) for name, value in changes.items())
-    _replace(file, tomlkit.dumps(document), has_secret=has_secret)
+    _replace(file, tomlkit.dumps(document), check, has_secret=has_secret)
 
 
-def unset_keys(file: Path, names: Iterable[str]) -> list[str]:
+def unset_keys(file: Path, names: Iterable[str], check: EditCheck | None = None) -> list[str]:
     """Remove settings under any of their names, and return those that the file had.
 
     An unknown key can be removed too, because it keeps the agent from starting.
@@ -58,7 +61,7 @@ def unset_keys(file: Path, names: Iterable[str]) -> list[str]:
         elif name not in KEYS:
             raise ConfigError([unknown_key(name, KEYS)])
     if removed:
-        _replace(file, tomlkit.dumps(document), has_secret=False)
+        _replace(file, tomlkit.dumps(document), check, has_secret=False)
     return removed
 
 
@@ -160,7 +163,7 @@ def _as_toml(key: Key, text: str) -> object:
             return str(value)
 
 
-def _replace(file: Path, text: str, *, has_secret: bool) -> None:
+def _replace(file: Path, text: str, check: EditCheck | None, *, has_secret: bool) -> None:
     """Write a temporary file, check that it loads, and rename it over the original."""
     try:
         old_status = file.stat() if file.exists() else None
@@ -174,6 +177,8 @@ def _replace(file: Path, text: str, *, has_secret: bool) -> None:
             stream.flush()
             os.fsync(stream.fileno())
         load(flags={}, environment={}, file=temporary)
+        if check is not None:
+            check(temporary)
         if old_status is not None and not system.IS_WINDOWS:
             owner = (old_status.st_uid, old_status.st_gid)
             if owner != (os.geteuid(), os.getegid()):

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 import trio
 
+from cluster.base import system
 from cluster.base.files import atomic_write, sync_folder
 from cluster.identity.chains import NodeIdentity
 from cluster.power.ledger.domain_config import DomainConfig
@@ -98,6 +99,15 @@ def marker_path(
         with contextlib.suppress(OSError):  # many machines can share a home folder
             key += _MACHINE_ID.read_bytes()
     return folder / f"{hashlib.sha256(key).hexdigest()[:12]}.json"
+
+
+def has_marker(state_folder: Path, environment: Mapping[str, str]) -> bool:
+    """Tell a command whether the agent with this state directory enforces a budget.
+
+    The command cannot know whether a flag has made the agent's hardware simulated.
+    """
+    path_of = partial(marker_path, state_folder, environment, is_root=system.user_id() == 0)
+    return any(os.path.lexists(path_of(is_simulated=choice)) for choice in (False, True))
 
 
 class BudgetMarker:

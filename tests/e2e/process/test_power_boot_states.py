@@ -451,6 +451,39 @@ def test_node_is_capped_although_its_configuration_is_invalid(rack: PowerRack, m
     assert (rack.state_dir(NODE) / "last-valid-config.json").stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.slow
+def test_replaced_token_is_refused_although_the_configuration_is_invalid(rack: PowerRack) -> None:
+    stored = rack.state_dir(NODE) / "last-valid-config.json"
+    file = rack.folder / "token.toml"
+    file.write_text('[orchestrator]\nenabled = true\ntoken = "leaked"\n')
+
+    def is_accepted(token):
+        url = f"http://127.0.0.1:{rack.agents[NODE].port}/orchestrator/metrics"
+        headers = {"Authorization": f"Bearer {token}"}
+        return httpx.get(url, headers=headers, trust_env=False).is_success
+
+    rack.start(NODE, ESNODE_CONFIG=file.name)
+    wait_until(
+        lambda: "orchestrator" in stored.read_text(), seconds=30, why="the settings are stored"
+    )
+    assert is_accepted("leaked")
+    assert "leaked" not in stored.read_text()
+    rack.agents.pop(NODE).end(signal.SIGKILL)
+
+    # The file of 0.12.0 holds the token.
+    setting = '"orchestrator.enabled"'
+    stored.write_text(
+        stored.read_text().replace(setting, f'"orchestrator.token": "leaked", {setting}')
+    )
+    file.write_text('scrape_intervall = "5s"\n[orchestrator]\nenabled = true\ntoken = "new"\n')
+    rack.start(NODE, ESNODE_CONFIG=file.name)
+    wait_recovered(rack)
+
+    assert not is_accepted("leaked")
+    assert not is_accepted("new")
+    assert "No token is accepted" in " ".join(rack.run("status", on=NODE, code=1).split())
+
+
 def test_node_without_a_valid_configuration_holds_its_lowest_limits(rack: PowerRack) -> None:
     (rack.state_dir(NODE) / "last-valid-config.json").unlink()
     variables = {"ESNODE_SCRAPE_INTERVAL": "often"}

@@ -12,6 +12,7 @@ from click.testing import CliRunner, Result
 from esnode.cli import cli
 from esnode.config import KEYS
 from esnode.config.metric_sets import SETS
+from esnode.power.enforce.budget_marker import marker_path
 from tests.support.builders.config_files import write
 
 
@@ -223,3 +224,54 @@ def test_metric_sets_cover_all_and_name_valid_keys() -> None:
 
 def test_an_unknown_set_is_wrong_usage() -> None:
     assert run("enable-metric-set", "gpus").exit_code == 2
+
+
+@pytest.fixture
+def budget_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Give this node a budget marker, and return its path."""
+    monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
+    marker = marker_path(tmp_path / "state", {}, is_root=False, is_simulated=True)
+    marker.parent.mkdir()
+    marker.write_text("{}")
+    return marker
+
+
+@pytest.mark.parametrize(
+    ("text", "command"),
+    [
+        ("", "set control_mode=observe"),
+        ('control_mode = "enforce"\n', "set control_mode=observe"),
+        ('control_mode = "enforce"\n', "set control_mode=off"),
+        ('control_mode = "observe"\npower_control = "enforce"\n', "unset power_control"),
+    ],
+)
+def test_control_mode_does_not_end_the_capping_under_a_budget(tmp_path, budget_node, text, command):
+    file = write(tmp_path, text)
+
+    result = run("config", *command.split())
+
+    assert result.exit_code == 2
+    assert "`esnode config unset control_mode`" in " ".join(result.output.split())
+    assert file.read_text() == text
+
+    budget_node.unlink()
+    assert run("config", *command.split()).exit_code == 0
+    assert shown()["power_control"]["value"] != "enforce"
+
+
+@pytest.mark.parametrize(
+    ("text", "command", "power_control"),
+    [
+        ("", "set control_mode=observe power_control=enforce", "enforce"),
+        ("", "set power_control=observe", "observe"),
+        ('power_control = "enforce"\n', "set control_mode=off", "enforce"),
+        ('control_mode = "enforce"\n', "unset control_mode", "enforce"),
+        ('control_mode = "observe"\n', "set scrape_interval=1s", "observe"),
+        ('control_mode = "observe"\n', "set control_mode=off", "off"),
+    ],
+)
+def test_other_edits_pass_under_a_budget(tmp_path, budget_node, text, command, power_control):
+    write(tmp_path, text)
+
+    assert run("config", *command.split()).exit_code == 0
+    assert shown()["power_control"]["value"] == power_control
