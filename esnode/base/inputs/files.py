@@ -16,15 +16,20 @@ from esnode.base.inputs.limits import FILE_BYTES_MAX, check_size
 PIPE_WRITER_SECONDS = 2
 
 
-def _read_stream(stream: IO[bytes], bytes_max: int) -> str:
-    """Read and decode a whole stream."""
+def _read_stream(stream: IO[bytes], bytes_max: int) -> bytes:
+    """Read a whole stream."""
     data = stream.read(bytes_max + 1)
     check_size(len(data), bytes_max)
-    return decode_text(data)
+    return data
 
 
 def read_file(path: str | Path, bytes_max: int = FILE_BYTES_MAX, *, streams: bool = True) -> str:
     """Read and decode a file. With `streams`, also a pipe, or standard input as ``-``."""
+    return decode_text(read_bytes(path, bytes_max, streams=streams))
+
+
+def read_bytes(path: str | Path, bytes_max: int, *, streams: bool = True) -> bytes:
+    """Like `read_file`, but without decoding."""
     try:
         if streams and str(path) == "-":
             return _read_stream(sys.stdin.buffer, bytes_max)
@@ -38,12 +43,12 @@ def read_file(path: str | Path, bytes_max: int = FILE_BYTES_MAX, *, streams: boo
                 system.is_ready(file, to_write=False, timeout_seconds=PIPE_WRITER_SECONDS)
             if system.NONBLOCK:
                 os.set_blocking(file.fileno(), True)
-            text = _read_stream(file, bytes_max)
+            data = _read_stream(file, bytes_max)
     except OSError as error:
         raise BadDocument(error.strerror or "cannot be read") from error
-    if not text and stat.S_ISFIFO(mode):
+    if not data and stat.S_ISFIFO(mode):
         raise BadDocument("is a pipe that no process wrote to")
-    return text
+    return data
 
 
 def load_document(path: str | Path, *, verbatim: Collection[str] = ()) -> object:

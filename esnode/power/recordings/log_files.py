@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from esnode.base.inputs.errors import BadDocument
-from esnode.base.inputs.files import read_file
+from esnode.base.inputs.files import read_bytes
 from esnode.power.recordings import RecordingError
 
 PIPE_BYTES_MAX = 256 << 20
@@ -70,7 +70,7 @@ class LogFile(NamedTuple):
     open: Callable[[], Any]
 
     def lines(self) -> Iterator[str]:
-        """Yield the decoded lines."""
+        """Yield the decoded lines. A null character stands for a line that is too long to keep."""
         try:
             with ExitStack() as stack:
                 stream = stack.enter_context(self.open())
@@ -88,9 +88,12 @@ class LogFile(NamedTuple):
                 text = io.TextIOWrapper(stream, next(encodings, "utf-8-sig"), errors="replace")
                 stack.enter_context(text)
                 while line := text.readline(_LINE_CHARACTERS_MAX):
-                    if len(line) == _LINE_CHARACTERS_MAX:
-                        raise RecordingError(f"{self.path}: has a line of over 16 MiB; pass a log")
-                    yield line
+                    if len(line) < _LINE_CHARACTERS_MAX:
+                        yield line
+                        continue
+                    while line and not line.endswith("\n"):
+                        line = text.readline(_LINE_CHARACTERS_MAX)
+                    yield "\0\n"
         except _ERRORS as error:
             raise _unreadable(self.path, error) from error
 
@@ -122,7 +125,7 @@ def _logs_in(path: Path, stack: ExitStack) -> list[LogFile]:
     """Return the logs of a pipe, an archive or a plain file."""
     members: dict[str, Callable[[], Any]]
     if not path.is_file():
-        data = read_file(path, PIPE_BYTES_MAX).encode()
+        data = read_bytes(path, PIPE_BYTES_MAX)
         return [LogFile(str(path), lambda: io.BufferedReader(io.BytesIO(data)))]
     if path.suffix.lower() == ".zip":
         archive = stack.enter_context(zipfile.ZipFile(path))

@@ -53,7 +53,7 @@ _JSON = "{"
 _PREAMBLE_LINES = 20
 _PROBED_ROWS = 4000
 _GPUS_MAX = 32
-# Replaces a line with an unclosed quote. One cell is too few for a row, so the row is skipped.
+# Replaces a damaged line. One cell is too few for a row, so the line is skipped and counted.
 _TORN_LINE = "torn"
 _DAY_MS = 86_400_000
 _TORN_COUNT_MAX = 10
@@ -150,17 +150,19 @@ class LogTable:
         """Return the delimiter, the number of lines before the data, the header and its roles."""
         given, renames = columns.parse_columns(self._options.columns)
         candidates = []
+        damaged = set()
         # Try each early line with each delimiter. Prefer a real delimiter to spaces, then more
         # recognised roles, then the earlier line, then more cells.
         for number, text in enumerate(islice(self._file.lines(), _PREAMBLE_LINES)):
             line, _, _ = text.partition("\0")  # GPU-Z can end its header with a null character
+            if line != text:
+                damaged.add(number + 1)
             delimiters = _JSON if line.startswith(_JSON) else f",;\t|{_SPACES}"
             for delimiter in delimiters:
-                try:
-                    cells = next(_split([line], delimiter, None), [])
-                except csv.Error:  # a wide header is one huge cell under the wrong delimiter
-                    continue
+                cells = next(_split([line], delimiter, None), [])
                 is_data = any(re.fullmatch(r"[0-9.,]+( ?W)?", cell) for cell in cells)
+                if is_data and line != text:
+                    continue
                 # A line with numbers is data. Its header is the one given with --columns, or else a
                 # guess.
                 header = given or (is_data and columns.guess_header(cells)) or cells
@@ -178,7 +180,7 @@ class LogTable:
                         skipped = 0
                     is_delimited = delimiter != _SPACES and len(cells) > 1
                     rank = (is_delimited, len(roles), -number, len(cells))
-                    candidates.append((rank, (delimiter, skipped, header, names)))
+                    candidates.append((rank, number + 1, (delimiter, skipped, header, names)))
         if not candidates and re.match(r"\s*\[\s*\{", "".join(islice(self._file.lines(), 2))):
             raise BadDocument("is a JSON array; convert it to JSON lines with `jq -c '.[]' FILE`")
         if not candidates and given:
@@ -189,11 +191,12 @@ class LogTable:
                 "--columns time,gpu,power. If the file is not a table, record one with "
                 f"{columns.RECORD_COMMAND}"
             )
-        _, (delimiter, skipped, header, names) = max(candidates)
+        _, first_line, (delimiter, skipped, header, names) = max(candidates)
         if delimiter == _JSON:
             header = [*header, *late_keys(header, self._file.lines(), renames)]
             names = columns.column_names(header, renames)
         self._line = max(1, skipped)
+        self._messages |= {number for number in damaged if number < first_line}
         return delimiter, skipped, header, names
 
     def _cells(self) -> Iterator[list[str]]:
@@ -644,12 +647,14 @@ class LogTable:
         """Add the file's path and the current line to the errors that are raised in the block."""
         try:
             yield
-        except (BadDocument, csv.Error) as error:
+        except BadDocument as error:
             raise RecordingError(f"{self.path}: line {self._line}: {error}") from error
 
 
 def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> Iterator[list[str]]:
     """Yield each line's cells. Those of JSON are the values of `keys`, or else the keys."""
+    # A crash can leave zero bytes anywhere in a line. Within a name, they would add a GPU or node.
+    lines = (_TORN_LINE if "\0" in line else line for line in lines)
     if delimiter == _JSON:
         for line in lines:
             try:
@@ -670,12 +675,21 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
                 cells[:2] = [" ".join(cells[:2])]
             yield [prefix + cell for cell in cells[:1]] + cells[1:]
     else:
-        # The open quote of a torn line would swallow the following lines.
-        closed = (
-            _TORN_LINE if line.count('"') % 2 else line.replace("\xa0", " ") for line in lines
-        )
-        for cells in csv.reader(closed, delimiter=delimiter, skipinitialspace=True):
-            yield list(map(str.strip, cells))
+        for line in lines:
+            yield list(map(str.strip, _csv_cells(line.replace("\xa0", " "), delimiter)))
+
+
+def _csv_cells(line: str, delimiter: str) -> list[str]:
+    """Split one line by itself, so that an open quote cannot swallow the following lines."""
+    quotes_count = line.count('"')
+    if quotes_count % 2:
+        return [_TORN_LINE]
+    if not quotes_count and len(line) < csv.field_size_limit():
+        return line.split(delimiter)  # much faster than a new reader
+    try:
+        return next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
+    except csv.Error:  # a huge cell: damage, or a wide header under the wrong delimiter
+        return [_TORN_LINE]
 
 
 def _json_cell(value: object) -> str:

@@ -28,9 +28,14 @@ _SPLIT_MS_MIN = 1000
 _PASTED_SUFFIX = re.compile(r"/(graph|query|api/v1(/\w+)?)?/*$")
 # Words in a server's error which suggest that a smaller query could succeed.
 _LIMIT_ERROR = re.compile(r"too many|exceed|limit|timed out", re.IGNORECASE)
-_THANOS_PARAMETERS = {"max_source_resolution": "0s", "partial_response": "false"}
+_VENDOR_PARAMETERS = {
+    "max_source_resolution": "0s",
+    "partial_response": "false",
+    "deny_partial_response": "1",
+}
 """Thanos would otherwise pick downsampled data by a query's step, so that a coarse query finds
-periods that have no raw samples. It would also leave out the nodes of a store that is down.
+periods that have no raw samples. Thanos and VictoriaMetrics would also leave out the nodes of a
+store that is down.
 """
 
 
@@ -79,7 +84,7 @@ class PrometheusApi:
         """Without credentials."""
         # The keys are the server's warnings; the dictionary serves as an ordered set.
         self.warnings: dict[str, None] = {}
-        self._parameters = _THANOS_PARAMETERS
+        self._parameters = _VENDOR_PARAMETERS
         request_headers = dict(headers or {})
         if token:
             request_headers["Authorization"] = f"Bearer {token}"
@@ -196,8 +201,11 @@ class PrometheusApi:
 
         # `bad_data` usually means a malformed query, but a server may also use it for an exceeded
         # limit.
-        is_malformed = document.get("errorType") == "bad_data" and "exceed" not in reason
-        if _LIMIT_ERROR.search(reason) and not is_malformed:
+        # VictoriaMetrics quotes the query before the cause, so search more than the short `reason`.
+        # It answers 422 at each of its limits, whatever the words.
+        error = str(document.get("error", ""))
+        is_malformed = document.get("errorType") == "bad_data" and "exceed" not in error
+        if status == 422 or (_LIMIT_ERROR.search(error) and not is_malformed):
             raise _QueryTooLarge(f"{self.url} refused even a small query: {reason}; use --select")
         if status in _BUSY_STATUSES:
             raise SourceUnreachable(f"{self.url} is unavailable (HTTP {status}); try again later")

@@ -6,9 +6,12 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import parse_qsl, urlsplit
 
+import pytest
+
 from esnode.power.recordings.prometheus_api import PrometheusApi
 
 THANOS = {"max_source_resolution": "0s", "partial_response": "false"}
+VICTORIA = {"deny_partial_response": "1"}
 MATRIX = {"result": [{"metric": {}, "values": [[60, "690"]]}]}
 
 
@@ -51,7 +54,8 @@ def test_every_request_asks_for_raw_and_complete_data():
         list(api.samples("up", 0, 60_000))
         api.label_sets("up", 0, 60_000)
 
-    assert [THANOS.items() <= parameters.items() for parameters in requests] == [True] * 3
+    expected = THANOS | VICTORIA
+    assert [expected.items() <= parameters.items() for parameters in requests] == [True] * 3
 
 
 def test_server_that_refuses_those_parameters_is_asked_without_them():
@@ -62,3 +66,21 @@ def test_server_that_refuses_those_parameters_is_asked_without_them():
 
     with api_of(answer) as api:
         assert api.evaluate("up", 0, 60_000, 60_000) == [(60_000, 690.0)]
+
+
+@pytest.mark.parametrize(
+    ("status", "cause"),
+    [
+        (400, "too many points for the given step"),
+        (422, "cannot select more than -search.maxSamplesPerQuery=1000 samples"),
+    ],
+)
+def test_query_is_split_at_a_limit_that_victoriametrics_names_after_the_query(status, cause):
+    def answer(parameters):
+        if float(parameters["end"]) - float(parameters["start"]) > 60:
+            error = f"error when executing query={parameters['query']!r}: {cause}"
+            return status, {"status": "error", "errorType": "422", "error": error}
+        return 200, {"status": "success", "data": MATRIX}
+
+    with api_of(answer) as api:
+        assert len(api.evaluate(" + ".join(["up"] * 100), 0, 180_000, 60_000)) == 2
