@@ -1,6 +1,6 @@
 """Runs the collectors, and restarts them when the configuration or the node's needs change."""
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -8,8 +8,12 @@ from cluster.status.conditions import Severity
 from esnode.agent.assembly.components import Components
 from esnode.control.guardrails.types import Mode
 from esnode.jobs.inventory.metering import metrics_urls_of
+from esnode.jobs.process.engine_key import engine_key
 from esnode.telemetry.registry import make_plan, with_job_urls
 from esnode.telemetry.scheduler import CollectorScheduler
+
+if TYPE_CHECKING:
+    from esnode.jobs.model.job import Job
 
 QUICK_SECONDS = 60.0
 """Fast power and GPU polling continues this long after it was last needed."""
@@ -35,6 +39,7 @@ class CollectionLoop:
         self._components = components
         self._scheduler = scheduler
         self._needs = _Needs()
+        self._live_jobs: tuple[Job, ...] = ()
         self._quick_until = 0.0
         self._plan_outdated = trio.Event()
 
@@ -49,6 +54,7 @@ class CollectionLoop:
                 components.hardware,
                 is_quick=needs.is_quick,
                 is_capping=needs.is_capping,
+                find_app_key=self._find_engine_key,
             )
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._scheduler.run, plan)
@@ -73,14 +79,20 @@ class CollectionLoop:
         is_capping = components.power.gate.is_governed or components.calibrator.is_active
         if is_capping or components.work.is_any_held:
             self._quick_until = now + QUICK_SECONDS
+        self._live_jobs = components.work.live_jobs()
         needs = _Needs(
             is_quick=now < self._quick_until,
             is_capping=is_capping,
-            job_urls=metrics_urls_of(components.work.live_jobs()),
+            job_urls=metrics_urls_of(self._live_jobs),
         )
         if needs != self._needs:
             self._needs = needs
             self.replan()
+
+    def _find_engine_key(self, url: str) -> str | None:
+        """Return the API key of the job with this metrics URL. A collector's thread calls this."""
+        jobs = (job for job in self._live_jobs if url in metrics_urls_of([job]))
+        return next(filter(None, map(engine_key, jobs)), None)
 
     async def release_devices(self) -> None:
         """Close device files, so that a driver can be unloaded; a hung driver is left behind."""

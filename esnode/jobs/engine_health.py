@@ -6,12 +6,12 @@ vLLM, SGLang, TGI and llama.cpp all return 200 at `/health` when ready.
 from collections.abc import Callable, Collection
 from dataclasses import field
 from functools import partial
-from urllib.parse import urlsplit
 
 import trio
 
 from cluster.base.structs import dataclass
 from esnode.jobs.document import JobView
+from esnode.jobs.inventory.listeners import listening_pids, port_of
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.own_port import url_with_port
 from esnode.telemetry.collectors.app_http import Scraper
@@ -103,21 +103,7 @@ def _port_conflict(url: str, pids: Collection[int]) -> str:
 
     A port with no visible listener (container, proxy) is trusted.
     """
-    import psutil  # imported late: it takes 1 MiB
-
-    parts = urlsplit(url)
-    port = parts.port or (443 if parts.scheme == "https" else 80)
-    try:
-        listening = [
-            connection.pid
-            for connection in psutil.net_connections("tcp")
-            if connection.status == psutil.CONN_LISTEN
-            and connection.laddr
-            and connection.laddr.port == port
-            and connection.pid
-        ]
-    except (psutil.Error, OSError):
-        return ""
+    listening = listening_pids(url)
     if not listening or any(pid in pids for pid in listening):
         return ""
-    return f"port {port} is in use by another process (pid {listening[0]})"
+    return f"port {port_of(url)} is in use by another process (pid {listening[0]})"

@@ -161,12 +161,17 @@ class Hardware:
 
 
 def make_plan(
-    config: Config, hardware: Hardware, *, is_quick: bool = False, is_capping: bool = False
+    config: Config,
+    hardware: Hardware,
+    *,
+    is_quick: bool = False,
+    is_capping: bool = False,
+    find_app_key: Callable[[str], str | None] | None = None,
 ) -> CollectionPlan:
     """Schedule the enabled collectors.
 
     With `is_quick`, power and GPUs are read every second. With `is_capping`, the BMC's total is
-    also polled between its sensor listings.
+    also polled between its sensor listings. `find_app_key` returns a metrics URL's bearer token.
     """
     power_interval = min(config.scrape_interval, QUICK_INTERVAL_SECONDS if is_quick else 3600)
     hardware.plan_reads(power_interval, config.scrape_interval)
@@ -232,7 +237,7 @@ def make_plan(
     plan(
         "app",
         config.enable_app,
-        lambda: _app_collector(config),
+        lambda: _app_collector(config, find_app_key),
         deadline_seconds=APP_DEADLINE_SECONDS,
         is_slow=True,
     )
@@ -412,10 +417,10 @@ def _chassis(hardware: Hardware) -> object:
     return ChassisCollector(driver, driver.supply)
 
 
-def _app_collector(config: Config) -> object:
+def _app_collector(config: Config, find_key: Callable[[str], str | None] | None) -> object:
     from esnode.telemetry.collectors.app import AppCollector
 
-    return AppCollector(config.app_metrics_url, clock=monotonic_seconds)
+    return AppCollector(config.app_metrics_url, clock=monotonic_seconds, find_key=find_key)
 
 
 def settings_of(config: Config) -> PipelineSettings:

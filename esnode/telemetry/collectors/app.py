@@ -37,7 +37,10 @@ class AppCollector:
         clock: Callable[[], float],
         timeout_seconds: float = TIMEOUT_SECONDS,
         body_limit_bytes: int = BODY_LIMIT_BYTES,
+        find_key: Callable[[str], str | None] | None = None,
     ) -> None:
+        """`Scraper` explains `find_key`."""
+        self._find_key = find_key
         self._clock = clock
         self._timeout_seconds = timeout_seconds
         self._body_limit_bytes = body_limit_bytes
@@ -57,6 +60,7 @@ class AppCollector:
                 clock=self._clock,
                 timeout_seconds=self._timeout_seconds,
                 body_limit_bytes=self._body_limit_bytes,
+                find_key=self._find_key,
             )
             self._scrapers[target.url] = scraper
         body = scraper.fetch()

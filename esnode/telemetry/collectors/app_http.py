@@ -5,6 +5,7 @@ resolution is outside the deadline. httpx is imported lazily.
 """
 
 from collections.abc import Callable
+from math import inf
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -23,10 +24,16 @@ BODY_LIMIT_BYTES = 8 * 1024 * 1024
 REDIRECTS_MAX = 3
 
 _SCHEMES = ("http", "https")
+_KEY_SEARCH_SECONDS = 30.0
+"""A search for a key reads every process's sockets, so one that has failed is repeated rarely."""
 
 
-class NoResponse(CollectFailed):
-    """The connection failed or timed out. Other failures show that the server is alive."""
+class ConnectionRefused(CollectFailed):
+    """Nothing listens on the port. After any other failure, the server may be alive and busy."""
+
+
+class _Unauthorized(CollectFailed):
+    """The server demands a key, or another key."""
 
 
 class Scraper:
@@ -43,7 +50,12 @@ class Scraper:
         clock: Callable[[], float],
         timeout_seconds: float,
         body_limit_bytes: int,
+        find_key: Callable[[str], str | None] | None = None,
     ) -> None:
+        """`find_key` returns the bearer token for a URL, once its server has demanded one."""
+        self._find_key = find_key
+        self._key_search_due_at = -inf
+        self._headers: dict[str, str] = {}
         self._url = url.strip()
         self._endpoint = display_url(url)
         self._clock = clock
@@ -55,6 +67,18 @@ class Scraper:
     def fetch(self) -> bytes:
         """Return the body of a 200 response; raise `CollectFailed` on any error or limit."""
         self._check_url()
+        try:
+            return self._fetch_once()
+        except _Unauthorized:
+            if self._find_key is None or self._clock() < self._key_search_due_at:
+                raise
+            self._key_search_due_at = self._clock() + _KEY_SEARCH_SECONDS
+            if (key := self._find_key(self._url)) is None:
+                raise
+        self._headers = {"authorization": f"Bearer {key}"}
+        return self._fetch_once()
+
+    def _fetch_once(self) -> bytes:
         import httpx
 
         try:
@@ -63,14 +87,15 @@ class Scraper:
             self._deadline_at = self._clock() + self._timeout_seconds
             return self._follow(self._client, self._url)
         except httpx.TimeoutException:
-            raise NoResponse(
-                f"{self._endpoint}: no response within {self._timeout_seconds:g} s"
-            ) from None
+            raise self._failed(f"no response within {self._timeout_seconds:g} s") from None
         except httpx.InvalidURL:
             # The exception may quote the URL, including a password.
             raise self._failed("invalid URL or redirect target") from None
         except (httpx.HTTPError, httpx.StreamError) as error:
-            raise NoResponse(f"{self._endpoint}: {_format_error(error)}") from None
+            self._headers = {}  # another server may take the port
+            self._key_search_due_at = -inf
+            kind = ConnectionRefused if _is_refused(error) else CollectFailed
+            raise self._failed(_format_error(error), kind) from None
 
     def close(self) -> None:
         """Close the connection."""
@@ -118,7 +143,7 @@ class Scraper:
     def _follow(self, client: "httpx.Client", url: str) -> bytes:
         """Fetch a URL, following redirects on the same server only."""
         for _ in range(REDIRECTS_MAX + 1):
-            with client.stream("GET", url) as response:
+            with client.stream("GET", url, headers=self._headers) as response:
                 if not response.is_redirect:
                     return self._take_body(response)
                 if response.next_request is None:
@@ -136,7 +161,9 @@ class Scraper:
 
     def _take_body(self, response: "httpx.Response") -> bytes:
         if response.status_code != 200:
-            raise self._failed(f"status {response.status_code} {response.reason_phrase}".strip())
+            status = f"status {response.status_code} {response.reason_phrase}".strip()
+            kind = _Unauthorized if response.status_code == 401 else CollectFailed
+            raise self._failed(status, kind)
         encoding = response.headers.get("content-encoding", "identity")
         if encoding != "identity":
             raise self._failed(f"the response is unexpectedly compressed ({encoding[:20]})")
@@ -147,8 +174,15 @@ class Scraper:
                 raise self._failed(f"the response is larger than {self._body_limit_bytes} bytes")
         return bytes(body)
 
-    def _failed(self, what: str) -> CollectFailed:
-        return CollectFailed(f"{self._endpoint}: {what}")
+    def _failed(self, what: str, kind: type[CollectFailed] = CollectFailed) -> CollectFailed:
+        return kind(f"{self._endpoint}: {what}")
+
+
+def _is_refused(error: BaseException | None) -> bool:
+    """Httpx raises one error for a refusal, an unknown host and a bad certificate."""
+    while error is not None and not isinstance(error, ConnectionRefusedError):
+        error = error.__cause__ or error.__context__
+    return error is not None
 
 
 def _format_error(error: Exception) -> str:

@@ -11,7 +11,8 @@ import psutil
 import pytest
 
 from tests.support.builders.gguf_models import write_tiny_model
-from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.agent.agents import running_agent, wait_until
+from tests.support.harness.jobs.job_agents import end_all, jobs, order, wait_for
 from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 SERVER = shutil.which("llama-server")
@@ -75,3 +76,39 @@ def test_only_the_servers_gpu_keeps_a_reserve_and_its_latency_is_reported(tmp_pa
         )
         wait_until(has_latency, seconds=90, why="the server's latency")
         assert rack.check_budget().violation_count == 0
+
+
+@pytest.mark.parametrize(
+    "start",
+    ["exec {} --api-key k1,k2", "exec {} --api-key-file keys", "LLAMA_API_KEY=$(cat keys) exec {}"],
+)
+def test_server_with_an_api_key_reports_its_tokens_and_drains(tmp_path, start):
+    model = write_tiny_model(tmp_path / "tiny.gguf")
+    (tmp_path / "keys").write_text("k1\n")
+    server = f"{SERVER} -m {model} --host 127.0.0.1 --port $ESNODE_JOB_PORT --metrics -t 1"
+    spec = {
+        "name": "llama",
+        "command": ["sh", "-c", start.format(server)],
+        "workdir": str(tmp_path),
+        "adapter": "engine",
+        "engine": {"kind": "llama.cpp", "url": "http://127.0.0.1:$ESNODE_JOB_PORT"},
+    }
+    (tmp_path / "job.json").write_text(json.dumps(spec))
+    with ExitStack() as stack:
+        stack.callback(end_all, tmp_path / "agent-state")
+        agent = stack.enter_context(running_agent(tmp_path, "--hardware=simulated:h100x1"))
+        job = json.loads(order(agent, "submit", "--json", str(tmp_path / "job.json")))["id"]
+        ready = f"/v1/jobs/{job}/ready"
+        wait_until(lambda: agent.get(ready).status == 200, seconds=60, why="the model")
+        url = "http://" + json.loads(order(agent, "show", "--json", job))["address"]
+        assert httpx.get(f"{url}/metrics", trust_env=False).status_code == 401
+
+        def has_tokens():
+            request = {"prompt": "hello", "n_predict": 8, "grammar": "root ::= [a-z]{8}"}
+            key = {"Authorization": "Bearer k1"}
+            httpx.post(f"{url}/completion", json=request, headers=key, timeout=60, trust_env=False)
+            return jobs(agent)[job]["tokens"]
+
+        wait_until(has_tokens, seconds=90, why="the job's tokens")
+        order(agent, "stop", job)
+        wait_for(agent, job, "stopped", seconds=60)  # the drain's timeout is 300 s
