@@ -18,7 +18,7 @@ jobs:
           python3 -m venv .venv
           .venv/bin/pip install --constraint .ci/pins/project.txt mkdocs
           .venv/bin/python -m mkdocs build --strict --site-dir site
-      - uses: actions/upload-pages-artifact@v4
+      - uses: actions/upload-pages-artifact@v5
         with: {path: site}
 
   publish:
@@ -30,4 +30,4 @@ jobs:
       url: ${{ steps.pages.outputs.page_url }}
     steps:
       - id: pages
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5
