@@ -125,22 +125,22 @@ def per_node(metric: str) -> dict[str, str]:
 
 
 def effect_graphs(select: Callable[[str, str], str]) -> list[timeseries.Panel]:
-    """The slowdown and the gain of each rack: estimated, or predicted in shadow mode."""
+    """The slowdown of each rack, and in shadow mode the gain over the site's own limits."""
 
     def work(name: str) -> str:
         return select("sum by (rack)", f"rate(esnode_work_{name}_seconds_total[$__rate_interval])")
 
-    def predicted(name: str) -> str:
-        return select("avg by (rack, site_limits)", f"esnode_rack_power_predicted_{name}_ratio")
+    def predicted(name: str, labels: str = "") -> str:
+        metric = f"esnode_rack_power_predicted_{name}_ratio{labels}"
+        return select("avg by (rack, site_limits)", metric)
 
     legend = "{{rack}} predicted, site limits {{site_limits}}"
     slowdown = f"1 - {work('done')} / ({work('uncapped')} > 0)"
-    gain = f"({work('budgeted_done')} - {work('static')}) / ({work('budgeted')} > 0)"
+    # Without site limits, only `kept` exists, and it compares with static caps: a weak baseline.
+    gain = predicted("gain", '{site_limits="lifted"}')
     return [
         graph("Slowdown", "percentunit", {"{{rack}}": slowdown, legend: predicted("slowdown")}),
-        graph(
-            "Gain over static caps", "percentunit", {"{{rack}}": gain, legend: predicted("gain")}
-        ),
+        graph("Predicted gain over site limits", "percentunit", {"{{rack}}": gain}),
     ]
 
 

@@ -1,4 +1,4 @@
-"""`esnode report`: what jobs used, cost and gained, across the cluster."""
+"""`esnode report`: what jobs used and cost, across the cluster."""
 
 import csv
 import io
@@ -19,8 +19,8 @@ from esnode.sdk.insights import fetch_report
 from esnode.views.text.text import one_line, table
 from esnode.views.text.usage import (
     amount_text,
-    gain_lines,
     row_labels,
+    slowdown_lines,
     usage_notes,
     usage_table,
     usage_warnings,
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 _BARS_MAX = 12
-_ESTIMATES = "SLOWDOWN, SAVED KWH and GAINED H are estimated from a speed curve, unless marked *."
+_ESTIMATES = "SLOWDOWN and SAVED KWH are estimated from a speed curve, unless marked *."
 _CSV_COLUMNS = (
     "name", "kind", "id", "user", "nodes", "gpu_hours", "idle_gpu_hours", "energy_kilowatt_hours",
     "idle_kilowatt_hours", "is_estimated", "unmetered_gpu_hours", "cost", "currency",
@@ -86,10 +86,9 @@ def report(
     Covers esnode jobs, Slurm jobs, pods and idle GPUs for up to 90 days. Energy is that of the
     GPUs. UNUSED H is GPU-hours that a job held at under 1% utilization for a minute or more.
     CAPPED H is GPU-hours at a lowered power limit, and SLOWDOWN the speed that limits cost.
-    SAVED KWH is what policies saved. GAINED H is the extra work, in GPU-hours at full speed, over
-    an equal static cap for each node under the tightest budget; it can be negative. These last
-    three are estimates, but a SLOWDOWN marked * was measured on the job itself. For a rack in
-    shadow mode, the slowdown and gain under its budget are predicted from the recorded demand.
+    SAVED KWH is what policies saved. These last two are estimates, but a SLOWDOWN marked * was
+    measured on the job itself. For a rack in shadow mode, the slowdown under its budget is
+    predicted from the recorded demand, and compared with tuned caps and the best fixed limits.
     A scraped inference server also shows its own mean latency.
 
     \b
@@ -147,32 +146,22 @@ def _page(document: "Report", racks: "ReportRacks") -> "Page":
     from esnode.views.text import html_page as html
 
     total = document["total"]
-    slowdown = total["slowdown_ratio"]
     conclusion = [
         f"{amount_text(total['gpu_hours'])} GPU-hours were recorded, which used "
         f"{amount_text(total['energy_kilowatt_hours'])} kWh."
     ]
-    if slowdown is not None:
-        conclusion.append(f"Power limits slowed work by an estimated {slowdown:.0%}.")
-    conclusion += gain_lines(total)
+    conclusion += slowdown_lines(total)
     conclusion += prediction_lines(document)
     conclusion += (f"Incomplete: {warning}." for warning in usage_warnings(document))
     page = html.Page(f"GPU usage by {document['by']}", conclusion)
     racks.add_charts(page)
-    rows = document["rows"]
-    for heading, values, unit in (
-        ("Most energy", [row["energy_kilowatt_hours"] for row in rows], "kWh"),
-        (
-            "Largest gains and losses against static caps, a weaker baseline than tuned caps",
-            [row["gained_gpu_hours"] for row in rows],
-            "GPU-hours",
-        ),
-    ):
-        bars = [
-            (row_labels(row)[0], value) for row, value in zip(rows, values, strict=True) if value
-        ]
-        bars.sort(key=lambda bar: -abs(bar[1]))
-        page.add(heading, html.bar_chart(bars[:_BARS_MAX], unit))
+    bars = [
+        (row_labels(row)[0], energy)
+        for row in document["rows"]
+        if (energy := row["energy_kilowatt_hours"])
+    ]
+    bars.sort(key=lambda bar: -bar[1])
+    page.add("Most energy", html.bar_chart(bars[:_BARS_MAX], "kWh"))
     page.add("Usage", html.table(*usage_table(document)))
     page.add("Assumptions", html.paragraphs([*usage_notes(document), _ESTIMATES]))
     return page

@@ -10,7 +10,7 @@ from pathlib import Path
 from statistics import fmean
 
 from cluster.migration import policy
-from esnode.cli.demo.gain import work
+from esnode.cli.demo.slowdown import work
 from esnode.jobs.cluster.evacuation import power_gain
 from simulations.life.cluster import Cluster
 from simulations.life.defect_operations import stall_driver

@@ -50,11 +50,11 @@ def test_status_predicts_caps_that_favour_the_busy_node_within_the_budget(phases
 
 def test_report_predicts_from_the_record_of_before_a_crash(phases):
     found = re.search(r"PREDICTED for rack r01.* by (\d+)%, against (\d+)%", phases["shadow"])
-    static = re.search(r"Static equal caps would have slowed it by (\d+)%", phases["shadow"])
+    tuned = re.search(r"Tuned caps would have slowed it by (\d+)%", phases["shadow"])
 
-    assert int(found[1]) < 10 < 25 < int(static[1])
-    # These servers use their whole reserve, so limits that are set by a meter gain next to nothing.
-    assert int(static[1]) - 4 <= int(found[2]) <= int(static[1])
+    assert int(found[1]) < 10 < 25 < int(tuned[1])
+    assert int(tuned[1]) - 4 <= int(found[2]) <= int(tuned[1])
+    assert "tatic equal caps" not in phases["shadow"]
     assert "replays the demand from 2027-01-15T09:00:0" in phases["shadow"]
     assert "Average demand is assumed" not in phases["shadow"]
     assert "Recorded demand of 3/3 nodes" in phases["shadow"]

@@ -20,9 +20,9 @@ from esnode.base.text import number
 from esnode.cli.cluster.screen import warnings
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
 from esnode.cli.demo.console import Caption, demo_console
-from esnode.cli.demo.gain import gain_ratio
 from esnode.cli.demo.load import IDLE, apply_load
-from esnode.cli.demo.power import DYNAMIC_RATIO, DemoRacks
+from esnode.cli.demo.power import DemoRacks
+from esnode.cli.demo.slowdown import slowdown_ratio
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.text import echo, fitted, terminal_width
 from esnode.client import AgentRefused, AgentUnreachable, request_document
@@ -206,15 +206,9 @@ class Tour:
         echo(
             f"  Power      Hardware limits peaked at {peak}; the budget is {rack.budget_watts:,} W."
         )
-        gain = gain_ratio(
-            (node.hardware_path for node in machines), DYNAMIC_RATIO, self._capped_since
-        )
-        if gain is not None:
-            echo(
-                f"  Gain       The simulated GPUs did {100 * abs(gain):.0f}% "
-                f"{'less' if gain < 0 else 'more'} work than under static equal caps."
-            )
-            echo("             Those caps are a weaker baseline than tuned caps.")
+        slowdown = slowdown_ratio((node.hardware_path for node in machines), self._capped_since)
+        if slowdown is not None:
+            echo(f"  Speed      Power limits slowed the simulated GPUs by {slowdown:.0%}.")
 
     def _submit(self, name: str, machine: DemoNode, *, gpus: int) -> dict[str, Any]:
         program = self._folder / f"{name}.py"

@@ -6,7 +6,7 @@ from esnode.base.inputs.errors import shortened_list
 from esnode.model.documents.forecast import BudgetEffect
 
 
-def points_text(points: float) -> str:
+def _points_text(points: float) -> str:
     """Return a comparison such as `3 points faster than`."""
     if not (count := abs(round(points))):
         return "as fast as with"
@@ -19,8 +19,8 @@ def effect_sentences(opening: str, effect: BudgetEffect) -> Iterator[str]:
     fixed = effect["best_fixed_slowdown_ratio"]
     if limits := effect["site_limits"]:
         yield (
-            f"{opening} {points_text(limits['lifted_gain_points'] or 0)} the best fixed limits, if "
-            f"`power_raise_limits = true` lifts the site's GPU limits on "
+            f"{opening} {_points_text(limits['lifted_gain_points'] or 0)} the best fixed limits, "
+            f"if `power_raise_limits = true` lifts the site's GPU limits on "
             f"{shortened_list(limits['nodes'])}."
         )
         yield (
@@ -31,13 +31,11 @@ def effect_sentences(opening: str, effect: BudgetEffect) -> Iterator[str]:
         )
         return
     yield (
-        f"{opening} {points_text(effect['gain_points'] or 0)} the best fixed limits: slowed by "
+        f"{opening} {_points_text(effect['gain_points'] or 0)} the best fixed limits: slowed by "
         f"{effect['total_slowdown_ratio']:.0%}, against {fixed:.0%}."
     )
-    yield (
-        f"Static equal caps would have slowed it by {effect['static_slowdown_ratio']:.0%}, but "
-        "they are a weaker baseline."
-    )
+    if (tuned := effect["tuned_static_slowdown_ratio"]) is not None:
+        yield f"Tuned caps would have slowed it by {tuned:.0%}."
 
 
 def estimated_demand_warning(where: str) -> str:

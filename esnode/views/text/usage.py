@@ -6,12 +6,7 @@ from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import range_list
 from esnode.base.text import UNKNOWN, number
 from esnode.model.documents.report import ReportFigures, ReportRow, UsageReport
-from esnode.views.text.gain import points_text
 
-_WEAKER_BASELINE = (
-    "Those caps are a weaker baseline than tuned caps. "
-    "For the gain over the best fixed limits, see `esnode power capacity`."
-)
 _NAMES_SHOWN = 5
 _AT_LEAST = ">="
 _UNKNOWN_RATIO = 0.01
@@ -26,10 +21,9 @@ _FIGURES = (
     "CAPPED H",
     "SLOWDOWN",
     "SAVED KWH",
-    "GAINED H",
 )
-_OPTIONAL_FIGURES = ("CHARGE", "COST", "CO2 KG", "SAVED KWH", "GAINED H")
-"""These need a price, a carbon intensity, a policy or a budget. An empty column is omitted."""
+_OPTIONAL_FIGURES = ("CHARGE", "COST", "CO2 KG", "SAVED KWH")
+"""These need a price, a carbon intensity or a policy. An empty column is omitted."""
 _LATENCY_HEADINGS = ("TTFT MS", "TPOT MS")
 _HEADINGS = {name: name for name in (*_FIGURES, *_LATENCY_HEADINGS)}
 _LATENCY_NOTE = (
@@ -108,7 +102,6 @@ def _figures(row: ReportFigures) -> list[str]:
 
     unmetered_hours = row["unmetered_gpu_hours"]
     slowdown = row["slowdown_ratio"]
-    gained = row["gained_gpu_hours"]
     mark = "*" if row.get("is_slowdown_measured") else ""
     return [
         apportioned(row["gpu_hours"]),
@@ -120,7 +113,6 @@ def _figures(row: ReportFigures) -> list[str]:
         _partial_sum(row, row["capped_gpu_hours"], row.get("capped_unknown_gpu_hours")),
         UNKNOWN if slowdown is None else f"{mark}{slowdown:.0%}",
         amount_text(row["saved_kilowatt_hours"]),
-        f"+{amount_text(gained)}" if gained and gained > 0 else amount_text(gained),
     ]
 
 
@@ -169,7 +161,7 @@ def usage_notes(document: UsageReport, headings: Mapping[str, str] = _HEADINGS) 
         )
     if any(_AT_LEAST in cell for row in (total, *document["rows"]) for cell in _figures(row)):
         yield ">= marks a sum that leaves out time without readings, as under MIG or in an outage."
-    yield from gain_lines(total)
+    yield from slowdown_lines(total)
     if _has_latency(document) and "TTFT MS" in headings:
         yield _LATENCY_NOTE
     if any(row["is_estimated"] for row in document["rows"]):
@@ -190,16 +182,14 @@ def usage_notes(document: UsageReport, headings: Mapping[str, str] = _HEADINGS) 
             yield "CO2 needs carbon_intensity_grams_per_kilowatt_hour on every node."
 
 
-def gain_lines(total: ReportFigures) -> Iterator[str]:
-    """Yield the gain over static caps, if it is known."""
-    if (points := total.get("gained_points")) is not None:
-        yield f"Under rack budgets, work ran {points_text(points)} static equal caps (estimated)."
-        if round(points) > 0:
-            yield _WEAKER_BASELINE
-    elif (hours := total["gained_gpu_hours"]) is not None:  # partly recorded by older agents
-        yield f"Estimated gain over static equal caps: {amount_text(hours)} GPU-hours."
-        if hours > 0:
-            yield _WEAKER_BASELINE
+def slowdown_lines(total: ReportFigures) -> Iterator[str]:
+    """Yield what power limits cost. The report does not know what tuned caps would have cost."""
+    if (slowdown := total["slowdown_ratio"]) is None:
+        return
+    yield f"Power limits slowed work by an estimated {slowdown:.0%}."
+    is_under_budget = total["gained_gpu_hours"] is not None
+    if is_under_budget and round(slowdown, 2):
+        yield "Tuned caps can be faster than a budget. Compare them with `esnode power capacity`."
 
 
 def usage_warnings(document: UsageReport) -> Iterator[str]:

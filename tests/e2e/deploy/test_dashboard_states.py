@@ -58,7 +58,7 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
     def limits():
         return {gpu.limit_requested_watts for gpu in Store(rack.machine_path(BUSY)).read().gpus}
 
-    gain, fault = "Gain over static caps", "Enforcement fault"
+    gain, fault = "Predicted gain over site limits", "Enforcement fault"
     (tmp_path / "esnode.toml").write_text('power_control = "observe"\n')
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, (BUSY, IDLE), ["--scrape-interval=1s"])
@@ -89,17 +89,18 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
         (folder := tmp_path / "second").mkdir()  # a restart changes the port of the first URL
         with discovering_prometheus(folder, rack.agents[IDLE].address) as server:
             restart(BUSY)
-            expect({"EsnodeSiteLimitsHoldBackWork"}, {"Nodes held by site limits": 1, gain: 0})
+            expect({"EsnodeSiteLimitsHoldBackWork"}, {"Nodes held by site limits": 1, gain: None})
             restart(BUSY, ESNODE_POWER_RAISE_LIMITS="true")
             rack.run("power", "budget", "set", "r01", "3200W", "--peak=3800W", "--yes")
-            # A static cap gives each GPU about 415 W, and so 71% of its speed.
-            expect(set(), {"Peak": 3800, "Slowdown": 0, gain: 0.29, "Predicted caps": None})
+            expect(set(), {"Peak": 3800, "Slowdown": 0, gain: None, "Predicted caps": None})
             rack.run(
                 "power", "limit", "add", "r01", "--reduce=5%", "--for=1h", "--reason=test", "--yes"
             )
             expect(set(), {"Temporary limit": 3040})
             rack.run("cluster", "freeze", "--reason=test")
-            expect({"EsnodeFrozen"}, {"Nodes frozen": 2, "Nodes held by site limits": 0, gain: 0})
+            # A static cap gives each GPU about 415 W, and so 71% of its speed.
+            frozen = {"Nodes frozen": 2, "Nodes held by site limits": 0, "Slowdown": 0.29}
+            expect({"EsnodeFrozen"}, frozen)
         rack.run("cluster", "unfreeze")
         restart(BUSY)
         wait_until(lambda: max(limits()) <= 400, seconds=60, why="no limit above the site's")

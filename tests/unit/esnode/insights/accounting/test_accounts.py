@@ -7,6 +7,7 @@ usage.
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.store import UsageStore
 from esnode.insights.accounting.usage import Bucket, Consumer, Usage, UsageQuery
+from esnode.views.text.usage import usage_notes, usage_table
 
 
 def report_of(store, by):
@@ -38,3 +39,17 @@ def test_points_are_unknown_if_an_older_agent_recorded_a_part(tmp_path):
 
     store.add(job("2", **older), b"")
     assert report_of(store, "job")["total"]["gained_points"] is None
+
+
+def test_text_states_the_slowdown_and_no_gain_over_static_caps(tmp_path):
+    store = UsageStore(tmp_path)
+    static = {"static_work": 2340, "compared_work": 3600, "compared_static_work": 2340}
+    store.add(job("1", uncapped_work=3600, work=2340, **static), b"")
+    report = report_of(store, "job")
+
+    text = " ".join((*usage_table(report)[0], *usage_notes(report)))
+
+    assert "Power limits slowed work by an estimated 35%. Tuned caps can be faster" in text
+    assert "static" not in text
+    assert "GAINED" not in text
+    assert report["total"]["gained_points"] == 0

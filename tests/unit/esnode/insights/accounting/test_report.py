@@ -140,7 +140,7 @@ def test_page_keeps_names_as_text_and_says_that_it_is_incomplete(served, tmp_pat
     assert run("--html", str(tmp_path / "page.html")).exit_code == 1
 
     page = read_page((tmp_path / "page.html").read_text())
-    assert page.charts == 2
+    assert page.charts == 1
     assert page.texts.count(name) >= 4
     assert any(text.startswith("Incomplete: n1 did not answer") for text in page.texts[:8])
 

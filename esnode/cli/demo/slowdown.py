@@ -1,4 +1,4 @@
-"""Compares the work that simulated GPUs did with what they would have done under static caps."""
+"""Compares the work that simulated GPUs did with what they would have done without limits."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -13,12 +13,9 @@ from esnode.drivers.simulated.truth import PhysicalTruth
 _STEP_SECONDS = 0.25
 
 
-def gain_ratio(machines: Iterable[Path], static_ratio: float, since_seconds: float) -> float | None:
-    """Return the extra work since then, from the machines' own history; None without work.
-
-    Static caps hold every GPU at `static_ratio` of the way from its lowest limit to its highest.
-    """
-    done = static = 0.0
+def slowdown_ratio(machines: Iterable[Path], since_seconds: float) -> float | None:
+    """Return the work lost since then, from the machines' own history; None without work."""
+    done = possible = 0.0
     for path in machines:
         store = Store(path)
         truth = PhysicalTruth(store.history(), host_boot_id=store.clocks.host_boot_id())
@@ -27,12 +24,10 @@ def gain_ratio(machines: Iterable[Path], static_ratio: float, since_seconds: flo
             if machine is None:
                 continue
             for gpu in machine.gpus:
-                low = PARTS[gpu.part].limit_min_watts
-                high = PARTS[gpu.part].limit_max_watts
-                capped = replace(gpu, limit_in_force_watts=round(low + static_ratio * (high - low)))
+                uncapped = replace(gpu, limit_in_force_watts=PARTS[gpu.part].limit_max_watts)
                 done += work(gpu, machine.inlet_celsius)
-                static += work(capped, machine.inlet_celsius)
-    return done / static - 1 if static else None
+                possible += work(uncapped, machine.inlet_celsius)
+    return max(0.0, 1 - done / possible) if possible else None
 
 
 def work(gpu: Gpu, inlet_celsius: float) -> float:
