@@ -36,12 +36,7 @@ DELETED_COMMANDS = (
 """Commands of the last release that were deleted on purpose. The changelog names replacements."""
 
 
-MOVED_MODULES = {
-    "esnode.agent.api.web": "esnode.api.web",
-    "esnode.agent.node": "esnode.daemon.node",
-    "esnode.telemetry.metrics": "esnode.metrics",
-    "esnode.telemetry.metrics.alias_sets": "esnode.metrics",
-}
+MOVED_MODULES = {}
 """The last release's names of the modules that the list is read from. Empty this at a release."""
 
 

@@ -32,6 +32,7 @@ COMMITS = {
     "0.9.0": "048ae233",
     "0.10.0": "87c320fa",
     "0.11.0": "8c42f34b",
+    "0.12.0": "1b9c1081",
 }
 LAST_RELEASE = list(COMMITS)[-1]
 """The release whose documented interfaces must keep working."""
