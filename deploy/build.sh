@@ -140,9 +140,9 @@ build_linux() {  # ARCH MACHINE CONDA_PLATFORM
     add_unix_commands
     mv "$site"/share/esnode/{systemd,slurm,snakemake} "$bundle/"
     chmod 755 "$bundle/slurm/prolog.sh" "$bundle"/snakemake/esnode-*
-    install "$packaging"/{service,guard-wrappers}.sh "$bundle/"
+    install "$packaging/service.sh" "$bundle/"
     # A package's files do not exist yet when this script runs, so it must be complete in itself.
-    cat "$packaging"/{guard-wrappers,stop-agent,take-over}.sh > "$work/before-unpack.sh"
+    cat "$packaging"/{stop-agent,take-over}.sh > "$work/before-unpack.sh"
     finish_bundle
     mkdir -p "$root"/{etc/esnode,usr/bin,usr/lib/systemd/system,usr/share/doc/esnode}
     for command in "$bundle"/bin/*; do install "$packaging/command.sh" "$root/usr/bin/${command##*/}"; done

@@ -115,7 +115,6 @@ replace_bundle() {
     run tar -xzf "$work/archive" -C "$bundle.new" --strip-components 1 --no-same-owner
     $dry_run || check_version "$bundle.new"
     run touch "$bundle.new/$MARKER"
-    if [ -z "$root" ] && [ -e "$bundle.new/guard-wrappers.sh" ]; then run "$bundle.new/guard-wrappers.sh"; fi
     stop_agent
     if [ -d "$bundle" ]; then run mv "$bundle" "$bundle.old"; fi
     run mv "$bundle.new" "$bundle"

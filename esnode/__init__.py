@@ -4,4 +4,4 @@ from esnode.base import shadowing as _shadowing
 
 _shadowing.check_cluster_package()
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"

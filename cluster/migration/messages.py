@@ -66,7 +66,7 @@ class Stage(About):
     token: bytes = field(repr=False)
     """Authorizes the download from the source."""
     is_shared: bool = False
-    """Set only by agents before 0.6.0, for a checkpoint on shared storage, and then refused."""
+    """No longer set. It keeps its position in the message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -113,11 +113,6 @@ def migration_cause(migration: "MigrationRow") -> str:
     return str(migration["reason"]).partition(":")[0] if cause == "resumed" else cause
 
 
-def is_write_result_unknown(reason: str) -> bool:
-    """Whether a power helper's refusal says that the write may have been applied."""
-    return reason.startswith("write result unknown")
-
-
 def start_error(text: str) -> str:
     """Return the error in a job's stored reason, or a supervisor's `end`, if the start failed."""
     phrase, _, error = text.partition(": ")

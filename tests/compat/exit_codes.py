@@ -1,6 +1,6 @@
 """Generate `frozen/VERSION-exit-codes.txt`, the exit codes of a release's commands.
 
-    python -m tests.compat.exit_codes 0.11.0
+    python -m tests.compat.exit_codes 0.12.0
 
 The released agents are taken through a series of states, and the released commands run in each.
 The file has one `[section]` per state, and one `CODE COMMAND` per line.
@@ -14,7 +14,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.compat.interfaces import DELETED_COMMANDS, FROZEN, read_frozen
+from tests.compat.interfaces import FROZEN, read_frozen
 from tests.compat.racks import ONE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.support.builders.profiles import ALWAYS, policy
@@ -112,11 +112,7 @@ class ScriptedRack(UpgradingRack):
 def read_exit_codes(version):
     """Return the exit codes of a release, by state and command."""
     return {
-        state: {
-            command: int(code)
-            for code, _, command in (line.partition(" ") for line in lines)
-            if command not in DELETED_COMMANDS
-        }
+        state: {command: int(code) for code, _, command in (line.partition(" ") for line in lines)}
         for state, lines in read_frozen(f"{version}-exit-codes").items()
     }
 

@@ -1,6 +1,6 @@
 """Generate `frozen/VERSION.txt`, the documented interfaces of a release.
 
-    python -m tests.compat.interfaces 0.11.0
+    python -m tests.compat.interfaces 0.12.0
 
 The list always comes from the released commit, never from the working tree. It has one
 `[section]` per command, Python module or other kind of interface, and one entry per line.
@@ -27,13 +27,6 @@ LIBRARY = {
     "esnode.connection": ("ConnectionFailed", "InvalidTarget", "open_endpoint"),
 }
 """The Python names that the manual shows, by module. None stands for the module's `__all__`."""
-
-
-DELETED_COMMANDS = (
-    "top", "job top", "cluster members", "cluster rack", "cluster jobs", "cluster remove",
-    "cluster forget",
-)  # fmt: skip
-"""Commands of the last release that were deleted on purpose. The changelog names replacements."""
 
 
 MOVED_MODULES = {}

@@ -1,6 +1,6 @@
 """Record what a release stores, as `state/VERSION.tar.xz`.
 
-    python -m tests.compat.recorded_state 0.11.0
+    python -m tests.compat.recorded_state 0.12.0
 
 The archive has the state directories of a used rack, and `recording.json` with what the release's
 agents served just before they stopped. From 0.4.0 to 0.11.0, the rack is in a row beside a *fixed*

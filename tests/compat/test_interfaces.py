@@ -112,8 +112,6 @@ def test_signature_check_separates_additions_from_breaks(new, is_break):
 def test_commands_and_flags(frozen):
     broken = []
     for path, old in sections(frozen, "command"):
-        if path.removeprefix("esnode ") in interfaces.DELETED_COMMANDS:
-            continue
         command = cli
         for word in path.split()[1:]:
             command = command.get_command(click.Context(command), word)
@@ -121,11 +119,16 @@ def test_commands_and_flags(frozen):
         new = set(interfaces.command_entries(command))
         broken += [f"{path}: lost {e}" for e in set(old) - new if not e.endswith(" required")]
         broken += [f"{path}: {e}" for e in new - set(old) if e.endswith(" required")]
-    # Deliberate: `job status` is now a second name for `job show`.
-    assert broken == ["esnode job status: $1= required"]
+    assert not broken
 
 
-@pytest.mark.parametrize("name", interfaces.DELETED_COMMANDS)
+@pytest.mark.parametrize(
+    "name",
+    [
+        "top", "job top", "cluster members", "cluster rack", "cluster jobs", "cluster remove",
+        "cluster forget",
+    ],
+)  # fmt: skip
 def test_deleted_command_names_its_replacement(name):
     result = CliRunner().invoke(cli, name.split(), prog_name="esnode")
 

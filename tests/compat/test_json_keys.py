@@ -11,7 +11,7 @@ from esnode.jobs.model.spec import KEYS
 from esnode.model.codes import EventCode
 from esnode.model.documents.job_spec import SpecDocument
 from esnode.model.uncoded_text import decode_event
-from tests.compat.interfaces import DELETED_COMMANDS, read_frozen
+from tests.compat.interfaces import read_frozen
 from tests.compat.json_keys import documents, key_paths
 from tests.compat.openapi import checked_status, operations, violations
 from tests.compat.racks import eventually
@@ -38,11 +38,7 @@ def found(tmp_path_factory):
 @pytest.mark.process
 def test_released_key_paths_remain(found):
     released = read_frozen(f"{LAST_RELEASE}-json")
-    missing = {
-        source: set(paths)
-        for source, paths in released.items()
-        if source.removeprefix("esnode ") not in DELETED_COMMANDS
-    }
+    missing = {source: set(paths) for source, paths in released.items()}
     assert missing
 
     def all_were_seen():

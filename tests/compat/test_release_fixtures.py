@@ -18,7 +18,7 @@ def test_the_list_is_that_of_the_release(tmp_path):
 
 @pytest.mark.process
 def test_the_release_fixture_runs_the_released_code(release, tmp_path):
-    script = "import cluster.peer as a, esnode.node as b; print(a.__file__, b.__file__, sep='\\n')"
+    script = "import cluster, esnode; print(cluster.__file__, esnode.__file__, sep='\\n')"
     for file in release.python("-P", "-c", script).splitlines():
         assert file.startswith(str(release.path))
     with running_agent(tmp_path, **release.environment) as agent:

@@ -112,9 +112,10 @@ def test_backup_of_0_3_0_resumes_its_job_after_an_upgrade(tmp_path, tmp_path_fac
 
 WRITE_SCHEDULER_STORES = """
 import pathlib, sys, time, trio
-from esnode.runtime.state_file import StateFile
-from esnode.schedulers.jobs import JobTable, TrackedJob
-from esnode.schedulers.model import Cause, Migration, Reason, SchedulerJob, Step
+from esnode.base.state_file import StateFile
+from esnode.control.schedulers.jobs import JobTable
+from esnode.control.schedulers.model import Cause, Migration, Reason, Step
+from esnode.jobs.inventory.scheduler_jobs import SchedulerJob, TrackedJob
 
 job = SchedulerJob(id="7", attempt="0", cgroup_id="7", name="train", user="u", gang="g")
 table = JobTable(running={"7": TrackedJob(job=job, energy_joules=5e6, capped_seconds=90.0)})

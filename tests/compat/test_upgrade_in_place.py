@@ -1,18 +1,16 @@
 """An upgrade and a rollback replace esnode's files at the same path, while jobs run.
 
-The steps are those of the packages: guard the wrappers, stop the agent, replace the files, start.
+The steps are those of the packages: stop the agent, replace the files, start.
 """
 
 import json
 import os
 import shutil
-import subprocess
 from contextlib import ExitStack
 
 import pytest
 
 from tests.architecture.source_files import PACKAGES
-from tests.compat.release import install
 from tests.support.harness.agent.agents import (
     REPOSITORY,
     eventually,
@@ -24,7 +22,6 @@ from tests.support.harness.agent.agents import (
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 FLAGS = ("--hardware=simulated:h100x2", "--cluster-bind=127.0.0.1:0")
-GUARD_WRAPPERS = REPOSITORY / "deploy/packaging/guard-wrappers.sh"
 TRAINING = """
 name=$1
 while [ ! -e $name.end ]; do
@@ -65,11 +62,11 @@ class Node:
         self.agent.end()
         shutil.rmtree(self.site)
 
-    def run(self, *words, code=0):
+    def run(self, *words):
         state = f"--state-dir={self.agent.state_dir}"
         done = run_esnode(self.folder, state, *words, timeout_seconds=90, **self.environment)
-        assert done.returncode == code, done.stderr
-        return done.stderr if code else done.stdout
+        assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def submit(self, name):
         self.stack.callback((self.folder / f"{name}.end").touch)
@@ -107,8 +104,7 @@ def container_on(gpus):
     return f'run --gpus "device={gpu}" image\nexit 0\n'
 
 
-def test_upgrade_and_rollback_in_place_keep_the_budget_and_the_jobs(tmp_path, tmp_path_factory):
-    release = install(tmp_path_factory.mktemp("release"), "0.11.0")
+def test_upgrade_and_rollback_in_place_keep_the_budget_and_the_jobs(tmp_path, release):
     with ExitStack() as stack:
         node = Node(tmp_path, stack)
         node.install(release.path)
@@ -123,10 +119,9 @@ def test_upgrade_and_rollback_in_place_keep_the_budget_and_the_jobs(tmp_path, tm
         old_gpus = node.job("old")["gpus"]
         assert node.job("queued")["state"] == "queued"
 
-        variables = {"PATH": os.defpath, "ESNODE_STATE_DIR": str(node.agent.state_dir)}
-        subprocess.run(["sh", GUARD_WRAPPERS], env=variables, check=True)
+        # A running job needs no installed file at all.
         node.stop_and_uninstall()
-        assert node.next_container("old").endswith("when the agent runs.\nexit 125\n")
+        assert node.next_container("old") == container_on(old_gpus)
         node.install(REPOSITORY)
         node.start()
 
@@ -134,15 +129,12 @@ def test_upgrade_and_rollback_in_place_keep_the_budget_and_the_jobs(tmp_path, tm
         eventually(node.check_budget_is_enforced)
         assert node.wait_until_training("old") == old_process
         assert node.next_container("old") == container_on(old_gpus)
-        refusal = " ".join(node.run("job", "exec", "old", "--", "true", code=1).split())
-        assert "started before esnode was upgraded" in refusal
-        assert "esnode job resume" in refusal
+        assert node.run("job", "exec", "old", "--", "echo", "inside") == "inside\n"
         assert node.job("queued")["state"] == "queued"
         (tmp_path / "neighbour.end").touch()
         new_process = node.wait_until_training("queued")
         new_gpus = node.job("queued")["gpus"]
 
-        # A job of this version needs no installed file at all.
         node.stop_and_uninstall()
         assert node.next_container("queued") == container_on(new_gpus)
         node.install(release.path)

@@ -34,7 +34,7 @@ BUGS = {
         "W owned",
     ),
     "claims are ignored": (_device_states, "narrow", lambda limits, claim: limits, "exceeds"),
-    "a timeout counts as a rejection": (LimitRefused, "is_result_unknown", False, "mistook"),
+    "a timeout counts as a rejection": (LimitRefused, "may_have_applied", False, "mistook"),
 }
 
 

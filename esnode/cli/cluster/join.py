@@ -265,8 +265,8 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
         is_refused = False  # unknown until the agent starts
         with locked_identity_folder(ctx) as folder:
             renewed = renew_stopped_node(folder, invite)
-    if invite is not None and "node" in renewed and "admitted" in renewed:
-        renewed = _with_approval_hint(renewed, invite)  # older agents omit both keys
+    if invite is not None:
+        renewed = _with_approval_hint(renewed, invite)
     if as_json:
         echo(json.dumps(renewed, indent=2))
     else:

@@ -234,9 +234,8 @@ def log(ctx: click.Context, as_json: bool) -> None:
     endpoint = query_endpoint(ctx)
     document = fetch(endpoint, OPERATOR_LOG)
     with parsing_response(endpoint.shown):
-        # Older agents do not send the time.
         lines = [
-            "  ".join(cell_text(record[key]) for key in ("written_at", "line") if key in record)
+            "  ".join(cell_text(record[key]) for key in ("written_at", "line"))
             for record in document["records"]
         ]
         forks = [cell_text(fork) for fork in document.get("forks") or ()]

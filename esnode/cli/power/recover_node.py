@@ -179,8 +179,7 @@ def recovery_outcome(
     for job in jobs:
         if not job["is_recovered"]:
             lines.append(f"job {_job_label(job)} was NOT recovered: {one_line(job['reason'])}")
-            # An older agent does not say whether the job may have ended.
-            if job["to_node"] is None and not job.get("may_have_ended", True):
+            if job["to_node"] is None and not job["may_have_ended"]:
                 lines.append(
                     f"  if it must run again: esnode job cancel {job['id']}, then submit it to "
                     "another node"

@@ -34,11 +34,9 @@ from esnode.jobs.migration.checkpoints.errors import CheckpointRefused
 from esnode.jobs.migration.checkpoints.fetch_state import FetchSettings
 from esnode.jobs.migration.checkpoints.manifest import MANIFEST_BYTES_MAX, Digest
 from esnode.jobs.migration.checkpoints.requests import CHECKPOINT_RPC, TransferId
-from esnode.jobs.migration.checkpoints.safe_open import TreeLocation
 from esnode.jobs.migration.checkpoints.staging import DeclaredSize, StagingArea
 from esnode.jobs.migration.checkpoints.transport import TransferFailed, TransferRefused
 from esnode.jobs.migration.checkpoints.workdir import WorkdirSwap, restore_times, take_back
-from esnode.jobs.migration.verified_checkpoints import read_verified
 from esnode.jobs.model.ids import JobId, is_job_id
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.job import Owner as JobOwner
@@ -95,15 +93,6 @@ def why_not_transferable(spec: JobSpec) -> str:
             "on shared storage, or remove workdir"
         )
     return ""
-
-
-def checkpoint_location(spec: JobSpec, folder: Path) -> TreeLocation:
-    """Return the job's checkpoint location; `folder` is the job's state directory."""
-    if spec.checkpoint_path.startswith("/"):
-        return TreeLocation(base=Path("/"), within=spec.checkpoint_path.lstrip("/"))
-    if spec.workdir is not None:
-        return TreeLocation(base=Path(spec.workdir), within=_relative_path(spec))
-    return TreeLocation(base=folder, within="/".join(filter(None, (WORK, _relative_path(spec)))))
 
 
 def _relative_path(spec: JobSpec) -> str:
@@ -189,17 +178,13 @@ class CheckpointReceiver:
         """Load checkpoints staged before the agent restarted."""
         try:
             staged = await self.threads.run(self.staging.folder, self.staging.held)
-            folder = self.work.journal.folder
-            verified = await self.threads.run(folder, partial(read_verified, folder))
         except CheckpointRefused as refused:
             log.warning("checkpoints_not_read", detail=str(refused))
             await trio.sleep(COLLECT_SECONDS)
             return
-        digests = (*(checkpoint.claim.digest for checkpoint in staged), *verified)
+        digests = (checkpoint.claim.digest for checkpoint in staged)
         self._last_used_at |= dict.fromkeys(digests, self.clock())
-        self._complete = {
-            checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole
-        } | verified
+        self._complete = {checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole}
 
     def progress_of(self, job: str, digest: bytes) -> Progress:
         """Return transfer progress. An error is reported once, then the fetch can be retried.
@@ -277,11 +262,6 @@ class CheckpointReceiver:
             raise CheckpointRefused("the job no longer has a reservation on the destination")
         if fault := why_not_transferable(job.spec):
             raise CheckpointRefused(fault)
-        if stage.is_shared:
-            raise CheckpointRefused(
-                "the source offers hashes of a shared checkpoint, as agents before 0.6.0 do; "
-                "upgrade the source's agent"
-            )
         if job.spec.workdir:
             raise CheckpointRefused(
                 "the transfer does not match the job's checkpoint.shared setting"

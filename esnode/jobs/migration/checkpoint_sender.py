@@ -2,8 +2,7 @@
 
 A checkpoint on shared storage is not copied; the destination only has to prove that it sees the
 files (see `preflight`). A job's private directory is hashed after the job has stopped, and the
-destination then downloads it. An agent before 0.12.0 takes only the checkpoint from that directory.
-A parameter named `trip` is the outbound migration.
+destination then downloads it. A parameter named `trip` is the outbound migration.
 """
 
 from functools import partial
@@ -16,7 +15,6 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.checkpoint_receiver import (
     REMOVE_SECONDS,
     CheckpointReceiver,
-    checkpoint_location,
     needs_checkpoint_transfer,
     owner_id_of,
     why_not_transferable,
@@ -96,21 +94,10 @@ class CheckpointSender(CheckpointProvider):
         seconds = SURVEY_SECONDS if is_stop_next else ESTIMATE_SECONDS
         if _is_shared(job):
             await self._preflight.check_shared(job, to, should_flush=is_stop_next)
-        if (location := await self._private_files(job, to)) is None:
+        if not await self._has_private_files(job):
             return 0
         # A job that has not started here still has its files in the staging area.
-        return await self._scan(job, location, seconds) if job.attempt else None
-
-    async def _private_files(self, job: Job, to: NodeId) -> TreeLocation | None:
-        """Return the part of the job's private directory that the node gets; None if none."""
-        assert job.spec is not None
-        if not await self._has_private_files(job):
-            return None
-        if await self._preflight.takes_workdir(to):
-            return self._workdir_of(job)
-        if job.spec.checkpoint != "app" or job.spec.checkpoint_is_shared:
-            return None
-        return checkpoint_location(job.spec, self._work.folder_of(job.id))
+        return await self._scan(job, self._workdir_of(job), seconds) if job.attempt else None
 
     async def _has_private_files(self, job: Job) -> bool:
         if job.spec is None or job.spec.workdir is not None:
@@ -155,8 +142,9 @@ class CheckpointSender(CheckpointProvider):
             await self._checkpoints.lay_out(job)  # the job may have arrived but never started
             if _is_shared(job):
                 await self._preflight.check_shared(job, plan.to, should_flush=True, is_final=True)
-            if (location := await self._private_files(job, plan.to)) is None:
+            if not await self._has_private_files(job):
                 return None
+            location = self._workdir_of(job)
             if await self._threads.run(location, partial(_is_missing, location)):
                 return None
             await sync_checkpoint(location, self._threads, owner_id=owner_id)
@@ -201,7 +189,7 @@ class CheckpointSender(CheckpointProvider):
             return
         transfer_id, location = offer
         self._server.withdraw(transfer_id)
-        if location.is_workdir and trip.departure.outcome is MigrationStep.RELEASED:
+        if trip.departure.outcome is MigrationStep.RELEASED:
             try:
                 await self._threads.run(
                     location, partial(self._set_aside, trip.job), seconds=REMOVE_SECONDS

@@ -45,7 +45,7 @@ class Request(msgspec.Struct, frozen=True):
     """A preflight request. Without a marker, shared storage is not checked."""
 
     work: str
-    """The encoded job; empty to ask only for `takes_workdir`."""
+    """The encoded job; empty if an agent of 0.12.0 asks only for `takes_workdir`."""
     marker: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
     sizes: dict[str, int | None] = {}
     """Files that must exist, with their size if it is final."""
@@ -58,7 +58,7 @@ class Response(msgspec.Struct, frozen=True):
     differing: tuple[str, ...] = ()
     """The names of the requested files that are missing or have another size."""
     takes_workdir: bool = False
-    """The destination can restore a whole private directory. Set in answer to an empty `work`."""
+    """Without this answer, an agent of 0.12.0 sends only the checkpoint of a private directory."""
 
 
 class PreflightClient:
@@ -75,10 +75,6 @@ class PreflightClient:
             await self._ask(to, Request(await _encode(job, saved_bytes)))
         except CheckpointRefused as refused:
             raise CheckpointRefused(explain_refusal(str(refused), job.spec)) from None
-
-    async def takes_workdir(self, to: NodeId) -> bool:
-        """Return whether the node can restore a whole private directory. 0.11.0 cannot."""
-        return (await self._response(to, Request(""))).takes_workdir
 
     async def check_shared(
         self, job: Job, to: NodeId, *, should_flush: bool, is_final: bool = False

@@ -1,7 +1,7 @@
 """Lets a job's URLs name the port that the agent chooses for each attempt.
 
 A job file writes `$ESNODE_JOB_PORT` in the place of the port. The spec holds port 0 instead, so
-that an older agent can still read its journal after a rollback.
+that the URL stays valid.
 """
 
 import re

@@ -1,7 +1,6 @@
 """Carries variables whose names a spec does not allow, such as bash's `BASH_FUNC_module%%`.
 
-Agents before 0.12.0 refuse a spec with such a name, and could then not keep the job's backup. So
-the name travels in hexadecimal, and the agent restores it at the job's start. No I/O.
+The name travels in hexadecimal, and the agent restores it at the job's start. No I/O.
 """
 
 import re

@@ -144,7 +144,7 @@ class JobConflict(JobIdentity):
     changed_files: list[str]
     """The waiting job's files that had other content at the new submission."""
     shared_directory: str | None
-    """Null. Agents before 0.12.0 give the directory that both jobs got by default."""
+    """Always null."""
 
 
 class JobDocument(JobSummary):

@@ -38,8 +38,8 @@ class RenewalResult(TypedDict):
 
     schema: str
     ends_at: str
-    node: NotRequired[NamedId]
-    admitted: NotRequired[bool]
+    node: NamedId
+    admitted: bool
     detail: NotRequired[str]
     awaits_approval: NotRequired[bool]
     """Only in the command's output."""

@@ -250,7 +250,7 @@ class RecoveryJob(TypedDict):
     is_signed: bool
     reason: str
     is_held_after_crashes: NotRequired[bool]
-    may_have_ended: NotRequired[bool]
+    may_have_ended: bool
     stopped_state: NotRequired[str | None]
     recovered_as: NotRequired[str | None]
     last_running_unix_seconds: NotRequired[int | None]

@@ -7,14 +7,9 @@ import math
 from typing import Literal
 
 from cluster.base.structs import dataclass
-from esnode.model.uncoded_text import is_write_result_unknown
 
 Kind = Literal["gpu", "cpu"]
 
-RESULT_UNKNOWN = "write result unknown"
-"""Starts `LimitRefused.reason` if the device may have accepted the write. Agents before 0.3.0, and
-their privileged helpers that set the limits, rely on this prefix.
-"""
 UNLISTED = "unlisted:"
 """With a PCI address, names an accelerator that a driver should list, but does not."""
 UNSUPPORTED = "unsupported:"
@@ -101,14 +96,7 @@ class LimitRefused:
     is_postponed: bool = False
     """The write was not attempted because another step must complete first."""
     may_have_applied: bool = False
-    """The call failed without a rejection. An older privileged helper does not set this field, and
-    only starts the reason with `RESULT_UNKNOWN`.
-    """
-
-    @property
-    def is_result_unknown(self) -> bool:
-        """Whether the device may have accepted the write although the call failed."""
-        return self.may_have_applied or is_write_result_unknown(self.reason)
+    """The call failed without a rejection, so the device may have accepted the write."""
 
 
 LimitOutcome = LimitWritten | LimitRefused

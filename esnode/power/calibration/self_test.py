@@ -143,7 +143,7 @@ class SelfTest(Experiment):
             for _ in range(GPU_POLLS):
                 started = self._clock()
                 limits = await self._writer.read(gpu)
-                if len(limits) == 1 and limits[0].enforced_watts:  # an older helper reads all
+                if limits and limits[0].enforced_watts:
                     seconds.append(round(self._clock() - started, 4))
                 await trio.sleep(SAMPLE_SECONDS)
             self.readings.gpu_polls.append(seconds)

@@ -77,7 +77,7 @@ from esnode.power.wiring.signed import required_domains
 POWER_CHANNEL = 1
 """Application channel for power messages."""
 _RACK_REPORT_CHANNEL = 2
-"""Rack reports have their own channel, on which agents of 0.11.0 expect them."""
+"""Application channel for rack reports."""
 POWER_CHANNELS = (POWER_CHANNEL, _RACK_REPORT_CHANNEL)
 POLL_SECONDS = 0.2
 """The usual pause between two polls of the devices' limits. A steady load lengthens it."""

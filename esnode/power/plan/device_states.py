@@ -266,7 +266,7 @@ class DeviceStates:
 
     def _refuses_reduction(self, device: str) -> bool:
         """Whether a GPU has rejected a lower limit, so that the other devices must make room."""
-        return self._has_failed_reduction(device) and not self._refusals[device].is_result_unknown
+        return self._has_failed_reduction(device) and not self._refusals[device].may_have_applied
 
     @property
     def is_any_settable(self) -> bool:
@@ -497,7 +497,7 @@ class DeviceStates:
         self._refusals = {
             device: refusal
             for device, refusal in self._refusals.items()
-            if not refusal.is_result_unknown
+            if not refusal.may_have_applied
         }
 
     def record_request(self, limits: Iterable[Limit], now: float) -> None:

@@ -180,7 +180,7 @@ class ExternalWriters:
         if state is None:
             return
         shows_other_limit = refusal.enforced_watts not in (None, refusal.asked_watts)
-        is_rejected = shows_other_limit and not refusal.is_result_unknown
+        is_rejected = shows_other_limit and not refusal.may_have_applied
         if refusal.is_postponed or is_rejected:
             state.asked_watts.discard(refusal.asked_watts)
         if not (refusal.is_postponed or state.is_given_up):

@@ -296,10 +296,7 @@ def renewed_cancellations(
     ):
         command = decode_limit_command(record.statement)
         if isinstance(command, LimitCancelled) and command.limit_hash not in finished:
-            # A second earlier, because agents of 0.3.0 keep only a limit's earliest cancellation.
-            written = record.written_unix_seconds - 1
-            copy = replace(record, signed_by=signer, written_unix_seconds=written)
-            renewed.append(sign_record(copy, authority.signer))
+            renewed.append(sign_record(replace(record, signed_by=signer), authority.signer))
     return renewed
 
 

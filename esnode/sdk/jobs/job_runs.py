@@ -16,8 +16,8 @@ from esnode.sdk.jobs.run_selection import Recipe, Run, RunSelection
 def run_of(row: AnyJob, *, is_unfinished: bool) -> Run:
     """Describe a job by the record of its latest owner.
 
-    A backup, and an agent of 0.11.0, give only whole seconds. A submission within the second of a
-    run's end then counts as overlapping that run.
+    A backup gives only whole seconds. A submission within the second of a run's end then counts as
+    overlapping that run.
     """
     is_cancelled = bool(row.get("is_cancelled"))
     state = row.get("stopped_state") or row["state"]

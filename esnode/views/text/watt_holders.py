@@ -14,11 +14,8 @@ _HOLDERS_MAX = 4
 def binding_domain(power: NodePowerStatus) -> DomainStatus | None:
     """Return the entry of a node's own power document that sets its cap; None if unknown."""
     domains = power.get("currencies") or ()
-    if name := power.get("cap", {}).get("binding_domain"):
-        return next((domain for domain in domains if domain["currency"] == name), None)
-    # An older agent says only which domains hold any of their nodes back.
-    binding = [domain for domain in domains if domain.get("is_binding") or len(domains) == 1]
-    return binding[0] if len(binding) == 1 else None
+    name = power.get("cap", {}).get("binding_domain")
+    return next((domain for domain in domains if domain["currency"] == name), None)
 
 
 def watt_holders(power: NodePowerStatus) -> str:

@@ -240,21 +240,20 @@ def test_package_stops_the_agent_and_starts_it_again_only_if_it_ran(host, ending
     folder = "cd /tmp/deploy/packaging"
 
     for state in "active", "inactive":
-        host.run(f"{folder}; cat guard-wrappers.sh stop-agent.sh take-over.sh | sh")
+        host.run(f"{folder}; cat stop-agent.sh take-over.sh | sh")
         assert host.unit("esnode", "ActiveState") == "inactive"
         host.run(f"{folder}; {ending}")
         assert host.unit("esnode", "ActiveState") == state
         host.run("systemctl stop esnode")
 
 
-def test_install_script_guards_wrappers_and_stops_the_agent_before_it_replaces_files(host):
-    wrapper = "/var/lib/esnode/jobs/a/bin/docker"
+def test_install_script_stops_the_agent_before_it_replaces_files(host):
     host.run(f"""
         tar -C /tmp -xf /tmp/checkout.tar deploy
         cd /tmp
         mkdir -p bundle/bin dist /etc/systemd/system/esnode.service.d
         cp -r deploy/systemd bundle
-        install deploy/packaging/service.sh deploy/packaging/guard-wrappers.sh bundle
+        install deploy/packaging/service.sh bundle
         printf '#!/bin/sh\\n[ "$1" = agent ] || exit 0\\n{READY_AGENT}\\n' > bundle/bin/esnode
         chmod +x bundle/bin/esnode
         for version in old new; do
@@ -265,11 +264,9 @@ def test_install_script_guards_wrappers_and_stops_the_agent_before_it_replaces_f
         printf '[Service]\\nExecStopPost=cp /usr/lib/esnode/version /var/lib/esnode/stopped\\n' \\
             > /etc/systemd/system/esnode.service.d/test.conf
         sh deploy/install.sh dist/old.tar.gz
-        printf 'case x in x) : in_script.py\\nesac\\n' | install -D /dev/stdin {wrapper}
     """)
 
     host.run("sh /tmp/deploy/install.sh /tmp/dist/new.tar.gz")
 
     assert host.run("cat /var/lib/esnode/stopped /usr/lib/esnode/version").split() == ["old", "new"]
     assert host.unit("esnode", "ActiveState") == "active"
-    assert "during an upgrade" in host.run(f"sh {wrapper}", code=125)

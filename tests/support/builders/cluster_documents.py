@@ -41,7 +41,7 @@ def node(
         "state_seconds": 3600.0,
         "address": f"10.0.0.{number % 250}:7947",
         "observed_address": None,
-        "version": "0.12.0",
+        "version": "0.13.0",
         "epoch": 3,
         "sequence": 4182,
         "power": {
@@ -158,7 +158,7 @@ def status_document(
                 "asked": 12,
             },
             "nodes": counts(*states),
-            "versions": {"0.12.0": 11, "0.11.0": 1},
+            "versions": {"0.13.0": 11, "0.12.0": 1},
             "power": {
                 "budget_watts": quantity(None),
                 "cap_watts": quantity(42_000.0),
@@ -190,7 +190,7 @@ def small_cluster() -> dict[str, Any]:
             flags=["stale"],
             accusers=["n01", "n03"],
         ),
-        silent_node("n09", rack="r02", state="failed", last_heard_seconds=360.0, version="0.11.0"),
+        silent_node("n09", rack="r02", state="failed", last_heard_seconds=360.0, version="0.12.0"),
         state="degraded",
         racks=[
             rack("r01", "alive", "alive", "alive", "alive", state="ok"),

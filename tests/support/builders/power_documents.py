@@ -168,6 +168,7 @@ def power_document(founding: GenesisCommand | None = None, **more: Any) -> dict[
             "settle_seconds": 2.0,
             "is_settled": founding is not None,
             "is_refusing": False,
+            **({} if founding is None else {"binding_domain": "rack:r01"}),
         },
         "devices": [
             {

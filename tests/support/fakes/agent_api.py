@@ -65,7 +65,7 @@ class FakeAgent:
         # Agents before 0.5.0 ignore these queries.
         if path.startswith(("/v1/cluster/operator-log?", "/v1/cluster?nodes=")):
             path = path.partition("?")[0]
-        # An agent may ignore the selection of one job, as 0.11.0 does.
+        # The client selects the job again, so the fake need not.
         if path.startswith(("/v1/jobs?", "/v1/cluster/jobs?")):
             path = re.sub(r"[?&]job=[^&]*$", "", path)
         if path == "/v1/cluster/operator-log" and self.authority is not None:
@@ -102,6 +102,7 @@ class FakeAgent:
                     "payload": base64.b64encode(one.payload).decode(),
                     "signature": base64.b64encode(one.signature).decode(),
                     "line": f"record {one.record.sequence}",
+                    "written_at": "2027-01-05T10:00:00Z",
                 }
                 for one in self.records
             ],

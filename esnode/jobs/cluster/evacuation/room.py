@@ -3,7 +3,7 @@
 - For a running job, the node preempts jobs of lower priority, and reserves their GPUs.
 - For a queued job, the node agrees to accept the next migration without free capacity.
 
-Neither request changes a job's owner. An agent before 0.12.0 refuses both.
+Neither request changes a job's owner.
 """
 
 from collections.abc import Iterable

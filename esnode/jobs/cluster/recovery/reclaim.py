@@ -80,7 +80,7 @@ class PeerJobRecord:
     """The node is taking the job, or is still killing a superseded copy."""
     is_cancelled: bool = False
     is_final: bool = False
-    """The job was stopped or interrupted, and cannot be resumed. Agents before 0.12.0 omit this."""
+    """The job was stopped or interrupted, and cannot be resumed."""
 
 
 def has_superseded(record: PeerJobRecord, command: Reclaim) -> bool:

@@ -33,8 +33,6 @@ _POLL_SECONDS_MAX = 0.05
 _VOTES_KEPT = 1000
 _SAVE = "save"
 _ABANDONED = "abandoned"
-_CURRENT_HOOKS = "hooks-with-coverage"
-"""The hook of 0.11.0 skips some exchanges unless every rank has counted itself under this key."""
 
 
 class RanksLost(Exception):
@@ -90,7 +88,6 @@ class _StoreRanks(Ranks):
         self._voted_at = 0.0
 
     def join(self, *, is_start_collective: bool) -> None:
-        self._store.add(_CURRENT_HOOKS, 1)
         self._exchange(None, JOIN_SECONDS, waits_for_hooked=is_start_collective)
 
     def vote(self, *, has_request: bool) -> bool:

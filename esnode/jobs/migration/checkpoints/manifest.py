@@ -92,7 +92,7 @@ class Manifest:
 
     entries: tuple[Entry, ...]
     is_workdir: bool = False
-    """The entries are a job's whole private directory. Agents before 0.12.0 refuse that."""
+    """The entries are a job's whole private directory."""
 
     @property
     def content_bytes(self) -> int:

@@ -64,9 +64,8 @@ def wrap_container_programs(folder: Path, environment: Mapping[str, str], gpus: 
 def renew_wrappers(folder: Path) -> None:
     """Rewrite the Docker and Podman wrappers of a running job. Raises `OSError` or `ValueError`.
 
-    A wrapper of 0.11.0 runs a file of that installation, and any wrapper may name a Python that an
-    upgrade has moved. The arguments come from the wrapper itself, because a search of the job's
-    PATH could hang, or find another program.
+    A wrapper may name a Python that an upgrade has moved. The arguments come from the wrapper
+    itself, because a search of the job's PATH could hang, or find another program.
     """
     for name in _ENGINE_CLIENTS:
         wrapper = folder / _FOLDER / name

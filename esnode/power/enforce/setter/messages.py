@@ -49,7 +49,7 @@ class ReadLimits:
     """Request: read every device's enforced limit."""
 
     device: str = ""
-    """Read only this device. A setter before 0.5.0 reads all."""
+    """Read only this device; all devices if empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -188,9 +188,7 @@ def decode_request(data: bytes) -> Request:
         megahertz = read_number(_field(fields, 1), _MEGAHERTZ_MAX)
         return SetClockLimit(device=_text(fields, 0, NAME_MAX), megahertz=megahertz or None)
     if tag == _TAG_SET_PERSISTENCE:
-        if (is_on := _optional_bool(fields, 1)) is None:
-            raise Malformed("the persistence mode is not a boolean")
-        return SetPersistence(device=_text(fields, 0, NAME_MAX), is_on=is_on)
+        return SetPersistence(device=_text(fields, 0, NAME_MAX), is_on=_bool(fields, 1))
     if tag == _TAG_SET_LIMITS:
         return SetLimits(
             limits=tuple(
@@ -253,7 +251,7 @@ def encode_reply(reply: Reply) -> bytes:
 
 
 def _later_fields(limit: EnforcedLimit) -> Document:
-    """Return the fields that older agents ignore, up to the last one that is set."""
+    """Return the fields that most devices lack, up to the last one that is set."""
     module = _truncate(limit.module, NAME_MAX), limit.module_watts
     if limit.mean_draw_watts is not None:
         return *module, limit.clock_megahertz, limit.mean_draw_watts
@@ -278,9 +276,7 @@ def decode_reply(data: bytes) -> Reply:
         fault = None if _field(fields, 1) is None else _text(fields, 1, TEXT_MAX)
         return LimitsSet(outcomes=outcomes, journal_fault=fault)
     if tag == _TAG_CLOCK_RESULT:
-        # A reply without the field counts as a possible change, which is the safe assumption.
-        may_have_changed = _optional_bool(fields, 1) is not False
-        return ClockLimitResult(error=_text(fields, 0, TEXT_MAX), may_have_changed=may_have_changed)
+        return ClockLimitResult(error=_text(fields, 0, TEXT_MAX), may_have_changed=_bool(fields, 1))
     if tag == _TAG_PERSISTENCE_SET:
         return PersistenceSet()
     if tag == _TAG_REFUSED:
@@ -289,12 +285,12 @@ def decode_reply(data: bytes) -> Reply:
 
 
 def _read_enforced_limit(item: Document) -> EnforcedLimit:
-    """Read one device's limit. An older setter omits the later fields."""
+    """Read one device's limit, and those of `_later_fields` that were sent."""
     return EnforcedLimit(
         device=_text(item, 0, NAME_MAX),
         enforced_watts=_optional_watts(item, 1),
         requested_watts=_optional_watts(item, 2),
-        draw_watts=_optional_watts(item, 3) if len(item) > 3 else None,
+        draw_watts=_optional_watts(item, 3),
         is_held_back=_optional_bool(item, 4),
         module=_text(item, 5, NAME_MAX) if len(item) > 6 else "",
         module_watts=_optional_watts(item, 6) if len(item) > 6 else None,
@@ -353,8 +349,8 @@ def _read_outcome(item: Document) -> LimitOutcome:
             asked_watts=asked,
             enforced_watts=_optional_watts(item, 3),
             reason=_text(item, 4, TEXT_MAX),
-            is_postponed=_optional_bool(item, 5) or False,
-            may_have_applied=_optional_bool(item, 6) or False,
+            is_postponed=_bool(item, 5),
+            may_have_applied=_bool(item, 6),
         )
     raise Malformed("unknown outcome kind")
 
@@ -368,7 +364,7 @@ def _read_calls(fields: Document) -> tuple[int, int] | None:
 
 
 def _range_flags(limits: LimitRange) -> tuple[bool, ...]:
-    """Omit false flags at the end, as the releases without them do."""
+    """Omit false flags at the end."""
     if limits.is_set_by_firmware:
         return limits.is_workstation_card, True
     return (True,) if limits.is_workstation_card else ()
@@ -431,8 +427,14 @@ def _optional_watts(fields: Document, index: int) -> int | None:
     return None if _field(fields, index) is None else _watts(fields, index)
 
 
+def _bool(fields: Document, index: int) -> bool:
+    if not isinstance(value := _field(fields, index), bool):
+        raise Malformed("a flag is not a boolean")
+    return value
+
+
 def _optional_bool(fields: Document, index: int) -> bool | None:
-    """Read a boolean field; None if unknown or omitted by an older setter."""
+    """Read a boolean field; None if unknown or omitted."""
     value = fields[index] if index < len(fields) else None
     return value if isinstance(value, bool) else None
 

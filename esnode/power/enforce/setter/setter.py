@@ -31,7 +31,6 @@ from esnode.drivers.limits.gpu import GpuLimits
 from esnode.model.codes import ReasonCode
 from esnode.model.readings.host import Absence
 from esnode.model.readings.limits import (
-    RESULT_UNKNOWN,
     EnforcedLimit,
     Limit,
     LimitOutcome,
@@ -395,7 +394,7 @@ def _set_and_read(backend: LimitDevices, limit: Limit) -> _WriteResult:
     except PowerLimitRefused as error:
         refusal = str(error)
     except DeviceFault as error:
-        refusal = f"{RESULT_UNKNOWN}: {error.reason}"
+        refusal = f"write result unknown: {error.reason}"
         may_have_applied = True
     try:
         enforced = _read_limit(backend, limit.device).enforced_watts

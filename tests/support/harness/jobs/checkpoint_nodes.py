@@ -59,7 +59,7 @@ class Wire:
 
     serving: CheckpointServer | None = None
     preflight: PreflightServer | None = None
-    """None imitates a destination of 0.11.0 that accepts every job, but no private directory."""
+    """None imitates a destination that accepts every job."""
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         if kind == PREFLIGHT_RPC:

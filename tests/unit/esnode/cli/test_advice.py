@@ -34,9 +34,8 @@ def busy(number, draw_watts):
 def advice(*slots, is_calibrated=True, **headroom):
     domain = {"currency": "rack:r01", "budget_watts": 5000, "slots": slots, "absent_nodes": ["n4"]}
     domain["headroom"] = HEADROOM | headroom
-    return budget_advice(
-        {"node": "n1", "cap": {"is_calibrated": is_calibrated}, "currencies": [domain]}
-    )
+    cap = {"is_calibrated": is_calibrated, "binding_domain": "rack:r01"}
+    return budget_advice({"node": "n1", "cap": cap, "currencies": [domain]})
 
 
 def test_busy_rack_with_undrawn_watts_blames_the_reserve_and_no_model_server():
@@ -158,4 +157,4 @@ def test_advice_follows_the_nodes_own_domain_when_several_hold_nodes_back():
     power = {"node": "n1", "currencies": domains}
 
     assert "of row:a is in full use" in budget_advice(power | {"cap": {"binding_domain": "row:a"}})
-    assert budget_advice(power) == ""  # an older agent does not say which sets the cap
+    assert budget_advice(power) == ""  # no domain sets the cap

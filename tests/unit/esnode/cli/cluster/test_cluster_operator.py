@@ -345,7 +345,8 @@ def test_log_command_reports_a_fork_with_exit_code_1(machine: Machine, agent: Fa
     forked = machine.run("log")
     next_order = machine.run("revoke", OLD, "--yes")
 
-    assert (calm.exit_code, calm.stdout) == (0, "record 1\nrecord 2\n")
+    assert calm.exit_code == 0
+    assert calm.stdout.splitlines() == [f"2027-01-05T10:00:00Z  record {n}" for n in (1, 2)]
     assert forked.exit_code == 1
     assert "! operator log forks at record 1" in forked.stderr
     assert next_order.exit_code == 0

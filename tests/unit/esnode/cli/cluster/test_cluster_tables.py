@@ -115,7 +115,7 @@ def test_summary_shows_health_view_and_counts() -> None:
     assert text.splitlines() == [
         "CLUSTER prod-a (7c1e0000)  degraded  11/12 nodes see the same members   "
         "as seen by n03  12:04:31Z",
-        " nodes  3: 1 alive, 1 suspect, 1 failed             versions 0.12.0 ×11, 0.11.0 ×1",  # noqa: RUF001  # as people write it
+        " nodes  3: 1 alive, 1 suspect, 1 failed             versions 0.13.0 ×11, 0.12.0 ×1",  # noqa: RUF001  # as people write it
         " power  38.2 kW  racks with a budget (1/2): 12.9 kW of 14.0 kW (92%)  caps 42.0 kW  "
         "oldest reading 1s",
         " gpus   96: 81 busy, 12 idle, 3 unhealthy",

@@ -204,7 +204,7 @@ def test_an_exported_function_is_passed_unless_it_holds_a_secret(
 
     environment = dict(spec("true").environment)
 
-    assert all(map(str.isidentifier, environment))  # which an agent of 0.11.0 requires
+    assert all(map(str.isidentifier, environment))  # which a spec requires
     assert with_real_names(environment).get(name) == (value if is_passed else None)
     assert (name in capsys.readouterr().err) is not is_passed
     assert with_real_names(dict(spec("true", env=(name,)).environment))[name] == value

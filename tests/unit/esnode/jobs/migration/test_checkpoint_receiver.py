@@ -331,19 +331,16 @@ async def test_checkpoint_with_another_users_files_is_rejected(tmp_path: Path) -
     )
 
 
-async def test_hashes_of_a_shared_checkpoint_are_refused(tmp_path: Path) -> None:
+async def test_transfer_of_a_shared_checkpoint_is_refused(tmp_path: Path) -> None:
     node = Node(tmp_path / "destination")
     job = node.take_in({"workdir": str(tmp_path), "checkpoint": {"class": "app", "shared": True}})
     node.kept[job.id] = job
     offered = Checkpoint(
         digest=bytes(32), manifest_bytes=100, data_bytes=2, entries_count=1, token=bytes(32)
     )
-    fetch = fetch_of(job, offered)
 
     async with node.running():
-        node.receiver.fetch(replace(fetch, stage=replace(fetch.stage, is_shared=True)))
-
-        assert "upgrade the source's agent" in await node.fetch(job, offered)
+        assert "does not match the job's checkpoint.shared" in await node.fetch(job, offered)
 
 
 async def test_an_expired_job_leaves_only_its_results_until_its_user_deletes_them(
@@ -371,18 +368,6 @@ async def test_an_expired_job_leaves_only_its_results_until_its_user_deletes_the
 
     assert (node.folder(known) / "work/counter").read_text() == "41"
     assert node.journal.folder.is_dir()
-
-
-async def test_shared_checkpoint_that_an_earlier_release_verified_stays_verified(
-    tmp_path: Path,
-) -> None:
-    digest = bytes(range(32))
-    node = Node(tmp_path)
-    node.journal.folder.mkdir(exist_ok=True)
-    (node.journal.folder / "proved").write_text(f"{digest.hex()}\n")
-
-    async with node.running():
-        assert node.receiver.progress_of(JOB, digest).is_complete
 
 
 async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None:

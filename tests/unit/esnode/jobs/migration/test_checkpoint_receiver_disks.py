@@ -16,16 +16,17 @@ async def test_disk_unresponsive_at_startup_is_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     silent = [DiskTimeout("jobs: the disk has not answered")]
+    node = Node(tmp_path)
 
-    def read_proved(path: Path) -> frozenset[bytes]:
+    def held(staging: object) -> tuple[()]:
         if silent:
             raise silent.pop()
-        return frozenset()
+        return ()
 
-    monkeypatch.setattr(receiver_module, "read_verified", read_proved)
+    monkeypatch.setattr(type(node.receiver.staging), "held", held)
     monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
 
-    async with Node(tmp_path).running():
+    async with node.running():
         assert not silent
 
 

@@ -183,22 +183,6 @@ async def test_marker_is_written_with_the_permissions_of_the_job(source, destina
         assert owners == [NOBODY.uid]
 
 
-async def test_a_checkpoint_for_an_older_agent_may_be_missing_but_not_link_outside(
-    source, tmp_path
-):
-    source.wire.preflight = None
-    job = source.start(source.take_in({"checkpoint": {"class": "app", "path": "out"}}))
-    work = source.folder(job) / "work"
-    work.mkdir(parents=True)
-    await source.sender.prepare(job, DESTINATION)
-    assert await source.offer(job) is None
-
-    (work / "out").mkdir()
-    (work / "out/link").symlink_to(tmp_path)
-    with pytest.raises(NoCheckpoint, match="an absolute path"):
-        await source.sender.prepare(job, DESTINATION)
-
-
 async def test_destination_that_refuses_the_check_gets_no_shared_checkpoint(source, shared):
     async def refuse(*request):
         raise PeerRequestFailed("unknown request", is_refused=True)

@@ -79,19 +79,6 @@ async def test_all_files_and_links_move_and_leave_the_source(tmp_path, source, d
     assert (tmp_path / "cached").read_text() == "a wheel"
 
 
-async def test_the_source_keeps_its_copy_if_an_older_agent_takes_only_the_checkpoint(
-    source, destination
-):
-    source.wire.preflight = None
-    job = source.start(source.take_in(WITH_CHECKPOINT))
-    work = saved(source, job, FILES)
-
-    await destination.receiver.lay_out(await migrate(source, destination, job, WITH_CHECKPOINT))
-
-    assert content_of(destination.folder(job) / "work") == {"ckpt": None, "ckpt/weights": b"41"}
-    assert (work / "results.csv").read_text() == "1,2"
-
-
 async def test_the_sent_copy_serves_a_reclaim(source, destination):
     job = source.start(source.take_in(WITH_CHECKPOINT))
     work = saved(source, job, FILES)

@@ -78,7 +78,7 @@ def test_failure_whose_recipe_is_unknown_counts():
 
 @pytest.mark.parametrize(("second", "expected"), [(10, "a1 b"), (11, "b")])
 def test_submission_in_the_second_of_an_end_may_have_overlapped(second, expected):
-    """An agent of 0.11.0 gives no fractions of a second."""
+    """A backup gives no fractions of a second."""
     times = {"submitted_at": "2027-01-01T00:00:00Z", "ended_at": "2027-01-01T00:00:10Z"}
     failed = {"id": "a1", "name": "train", "state": "failed", **times}
     later = {"id": "b", "name": "train", "state": "running"}

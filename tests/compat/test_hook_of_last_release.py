@@ -1,22 +1,23 @@
-"""The training hook of 0.11.0 and the present one work together, as a rolling upgrade needs."""
+"""The last release's training hook and the present one work together, for a rolling upgrade."""
 
 import contextlib
 import shlex
 
 import pytest
 
+from tests.compat.release import LAST_RELEASE
 from tests.support.harness.training.differential import compare
 from tests.support.harness.training.hooked_jobs import Attempt, ForkServer, HookedJob
 from tests.support.harness.training.three_way import released_server
 from tests.support.harness.training.training_programs import PROGRAMS, training_environment
 
-pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.xdist_group("hook-0.11.0")]
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.xdist_group("last-hook")]
 
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory):
     with (
-        contextlib.closing(released_server(tmp_path_factory.mktemp("old"), "0.11.0")) as old,
+        contextlib.closing(released_server(tmp_path_factory.mktemp("old"), LAST_RELEASE)) as old,
         contextlib.closing(
             ForkServer(training_environment(), tmp_path_factory.mktemp("new"))
         ) as new,
