@@ -53,7 +53,8 @@ from esnode.jobs.model.records import (
     Submitted,
 )
 from esnode.jobs.model.spec import JobSpec
-from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.jobs.stopping import StopRequest, stop_record
 from esnode.model.job_states import Phase
 from simulations.migration.types import (

@@ -29,7 +29,7 @@ from esnode.jobs.model.ids import make_job_id
 from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import Ended, Result, Starting, Submitted
 from esnode.jobs.model.spec_parser import spec_of
-from esnode.jobs.model.state import encode_stored_spec
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from tests.benchmarks.agent_cost import make_library
 from tests.benchmarks.measuring import machine_line
 from tests.support.harness.agent.agents import running_agent, wait_until

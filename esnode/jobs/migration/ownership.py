@@ -42,7 +42,8 @@ from esnode.jobs.model.records import (
     StopPurpose,
     Submitted,
 )
-from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.model.job_states import Phase
 
 if TYPE_CHECKING:

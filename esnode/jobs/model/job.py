@@ -211,6 +211,22 @@ class Job:
         return self.spec is not None and bool(self.spec.after or self.spec.after_any)
 
     @property
+    def unknown_fields_reason(self) -> str:
+        """Why the job must not start under this release; empty if it knows all the job's fields."""
+        if self.spec is None or not self.spec.unknown_fields:
+            return ""
+        paths = ", ".join(f"`{path}`" for path, _ in self.spec.unknown_fields)
+        return (
+            f"the job sets {paths}, which this agent's release does not support; upgrade the "
+            "agent, or cancel the job"
+        )
+
+    @property
+    def is_eligible(self) -> bool:
+        """Whether the job's spec lets it compete for resources now."""
+        return not (self.awaits_predecessors or self.unknown_fields_reason)
+
+    @property
     def shares_gpu(self) -> bool:
         """Whether other jobs may run on the job's GPU."""
         return self.spec is not None and self.spec.is_gpu_shared

@@ -8,9 +8,8 @@ from cluster.base.structs import dataclass
 from esnode.base.inputs.reserve import RESERVE_FORM, Reserve, parse_reserve
 from esnode.config.values import one_of, parse_duration_seconds
 from esnode.jobs.model import spec_values as values
-from esnode.jobs.model.own_port import lacks_port
 from esnode.jobs.model.time_limits import parse_time_limit
-from esnode.model.releases import OLDEST_SUPPORTED
+from esnode.model.releases import OLDEST_SUPPORTED, Release
 
 GPUS_MAX = 16
 PRIORITY_MAX = 9
@@ -20,7 +19,6 @@ SINGLE_NODE_ONLY = (
     "esnode still manages their power."
 )
 ENGINES = ("vllm", "sglang", "tgi", "llama.cpp")
-_FIRST_RELEASE = (0, 1)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,21 +35,8 @@ class SpecKey:
     """The help text."""
     default: object
     """`MISSING` for a required field."""
-    since: tuple[int, int] = _FIRST_RELEASE
-    """The first release with this field. Older agents refuse a job that sets the field."""
-    stored_as: str = ""
-    """The environment variable that holds a later field in the journal, where an earlier release
-    would reject an unknown field after a rollback. Empty if the field is stored under its name."""
-    stored_unit: str = ""
-    """The unit that follows the value in that variable."""
-    is_later_value: Callable[[Any], bool] | None = None
-    """For a field that every release has: selects the values to which `since` applies."""
-
-    def needs_later_release(self, value: object) -> bool:
-        """Whether agents before `since` reject this value."""
-        if self.is_later_value is not None:
-            return self.is_later_value(value)
-        return self.since > _FIRST_RELEASE and value != self.default
+    since: Release = OLDEST_SUPPORTED
+    """The first supported release with this field. Older agents refuse a job that sets it."""
 
     @property
     def is_needed(self) -> bool:
@@ -65,19 +50,18 @@ def _key(
     parse: Callable[[Any], object],
     description: str,
     default: object = MISSING,
-    **release: object,
+    since: Release = OLDEST_SUPPORTED,
 ) -> Any:
     """Declare a field of `JobSpec`; without a default, the field is required.
 
-    The arguments become the field's `SpecKey`. `release` holds its `since`, `stored_as` and similar
-    fields.
+    The arguments become the field's `SpecKey`.
     """
     metadata = {
         "path": path,
         "metavar": metavar,
         "parse": values.not_none(parse),
         "why": description,
-        **release,
+        "since": since,
     }
     if default is MISSING:
         return field(metadata={"spec": metadata})
@@ -137,8 +121,6 @@ class JobSpec:
         "Share one GPU with other jobs that set this field. Requires `devices.gpu_memory`. The "
         "jobs are not isolated, and can slow each other.",
         False,
-        since=(0, 12),
-        stored_as="JOB_SHARED_FOR_ESNODE",
     )
     gpu_models: tuple[str, ...] = _key(
         "devices.gpu_model",
@@ -270,9 +252,6 @@ class JobSpec:
         "Checkpoint directory: relative to workdir, or absolute. Migrates with the job; an "
         "absolute one only with `checkpoint.shared`.",
         ".",
-        since=(0, 6),
-        is_later_value=lambda path: path.startswith("/"),
-        stored_as="JOB_CHECKPOINT_PATH_FOR_ESNODE",
     )
     checkpoint_is_shared: bool = _key(
         "checkpoint.shared",
@@ -290,8 +269,6 @@ class JobSpec:
         "`checkpoint.class: app`, an unmodified Hugging Face Trainer or Lightning script also "
         "saves on request and resumes.",
         False,
-        since=(0, 6),
-        stored_as="JOB_INSTRUMENT_FOR_ESNODE",
     )
     is_idempotent: bool = _key(
         "idempotent",
@@ -310,8 +287,6 @@ class JobSpec:
         "Base URL of the model server, e.g. http://127.0.0.1:8000. The port $ESNODE_JOB_PORT, or "
         "0, is the free port that the job gets in that variable.",
         None,
-        since=(0, 12),
-        is_later_value=lacks_port,
     )
     drain_timeout_seconds: float = _key(
         "engine.drain_timeout",
@@ -334,8 +309,6 @@ class JobSpec:
         values.parse_site,
         "The job's Prometheus endpoint, scraped for token counts. Its port is as in `engine.url`.",
         None,
-        since=(0, 12),
-        is_later_value=lacks_port,
     )
     log_bytes_max: int = _key(
         "logs.size",
@@ -376,8 +349,6 @@ class JobSpec:
         "Stop the job, with a checkpoint, after this run time on all nodes: 90m, or Slurm's "
         "[D-]HH:MM:SS, D-HH or D-HH:MM. 0: no limit.",
         0.0,
-        since=(0, 3),
-        stored_as="JOB_TIME_LIMIT_FOR_ESNODE",
     )
     power_limit_watts: int | None = _key(
         "power.limit",
@@ -385,9 +356,6 @@ class JobSpec:
         values.watts,
         "Power limit of each GPU while the job runs. It never raises a limit.",
         None,
-        since=(0, 3),
-        stored_as="JOB_POWER_LIMIT_FOR_ESNODE",
-        stored_unit="W",
     )
     power_reserve: Reserve = _key(
         "power.reserve",
@@ -396,8 +364,6 @@ class JobSpec:
         "Power that each GPU keeps ready for bursts of requests. `auto`: if the job is a model "
         "server. `off`: none, and the job gives up its watts after a pause of 5 s.",
         "auto",
-        since=(0, 4),
-        stored_as="JOB_POWER_RESERVE_FOR_ESNODE",
     )
     resume_arguments: str = _key(
         "checkpoint.resume_args",
@@ -407,8 +373,6 @@ class JobSpec:
         "added at every start once the job has written a checkpoint. `{latest}` in a path stands "
         "for the highest number that a checkpoint has.",
         "",
-        since=(0, 7),
-        stored_as="JOB_RESUME_ARGS_FOR_ESNODE",
     )
     is_interactive: bool = _key(
         "interactive",
@@ -417,8 +381,6 @@ class JobSpec:
         "Connect the job to the terminal of `esnode job submit`, and end it with that terminal. "
         "The job is never moved, requeued or restarted.",
         False,
-        since=(0, 8),
-        stored_as="JOB_INTERACTIVE_FOR_ESNODE",
     )
     log_copy_path: str | None = _key(
         "logs.copy",
@@ -427,8 +389,6 @@ class JobSpec:
         "Also append the job's output to this file, which is never rotated or deleted. `%j` "
         "stands for the job's ID, and `%x` for its name. A relative path starts at `workdir`.",
         None,
-        since=(0, 9),
-        stored_as="JOB_LOG_COPY_FOR_ESNODE",
     )
     notifies: bool = _key(
         "notify",
@@ -436,8 +396,6 @@ class JobSpec:
         values.truth,
         "Send a message to the operator's webhooks when the job ends.",
         False,
-        since=(0, 12),
-        stored_as="JOB_NOTIFY_FOR_ESNODE",
     )
     account: str | None = _key(
         "account",
@@ -446,8 +404,6 @@ class JobSpec:
         "The Unix group to which the usage report charges the job. The user must be a member. "
         "Default: the user's primary group.",
         None,
-        since=(0, 12),
-        stored_as="JOB_ACCOUNT_FOR_ESNODE",
     )
     after: tuple[str, ...] = _key(
         "after",
@@ -456,8 +412,6 @@ class JobSpec:
         "Start only after these jobs have succeeded, and fail if one fails or is cancelled. Names "
         "and patterns become IDs at submission, and a job leaves the list when it has succeeded.",
         (),
-        since=(0, 12),
-        stored_as="JOB_AFTER_FOR_ESNODE",
     )
     after_any: tuple[str, ...] = _key(
         "after_any",
@@ -465,8 +419,6 @@ class JobSpec:
         values.parse_jobs,
         "Like `after`, but a job that has failed or was cancelled counts too.",
         (),
-        since=(0, 12),
-        stored_as="JOB_AFTER_ANY_FOR_ESNODE",
     )
     at_most: int = _key(
         "at_most",
@@ -474,9 +426,10 @@ class JobSpec:
         values.whole_between(0, AT_MOST_MAX),
         "Start only while fewer than N of your jobs with this field run on any node. 0: no limit.",
         0,
-        since=(0, 12),
-        stored_as="JOB_AT_MOST_FOR_ESNODE",
     )
+
+    unknown_fields: tuple[tuple[str, str], ...] = ()
+    """The path and the JSON value of each field that a later release stored before a rollback."""
 
     @property
     def may_run_again(self) -> bool:
@@ -494,7 +447,8 @@ def _spec_key(definition: Any) -> SpecKey:
     return SpecKey(attribute=definition.name, default=definition.default, **metadata)
 
 
-KEYS: dict[str, SpecKey] = {key.path: key for key in map(_spec_key, fields(JobSpec))}
+_DECLARED_FIELDS = [definition for definition in fields(JobSpec) if "spec" in definition.metadata]
+KEYS: dict[str, SpecKey] = {key.path: key for key in map(_spec_key, _DECLARED_FIELDS)}
 """By path, in the order of the table."""
 
 
@@ -503,7 +457,7 @@ def newest_field(spec: JobSpec) -> SpecKey | None:
     used = [
         key
         for key in KEYS.values()
-        if key.since > OLDEST_SUPPORTED and key.needs_later_release(getattr(spec, key.attribute))
+        if key.since > OLDEST_SUPPORTED and getattr(spec, key.attribute) != key.default
     ]
     return max(used, key=lambda key: key.since, default=None)
 

@@ -18,6 +18,7 @@ from esnode.jobs.model.container_command import (
     container_command,
     hides_container,
 )
+from esnode.jobs.model.field_variables import FIELD_VARIABLES
 from esnode.jobs.model.gpu_options import uncorrectable_choice
 from esnode.jobs.model.spec import ENGINES, KEYS, SINGLE_NODE_ONLY, JobSpec, SpecKey
 from esnode.model.documents.job_spec import SpecDocument
@@ -81,16 +82,24 @@ def read_spec(text: str | bytes) -> JobSpec:
 
 
 def submitted_spec(document: object) -> JobSpec:
-    """Parse a new submission: `spec_of`, with placement names folded and validated.
+    """Parse a new submission: `spec_of`, with its variables and placement names validated.
 
     Stored and migrated jobs use `spec_of` alone, because older agents accepted any name.
     """
     spec = spec_of(document)
+    if refusals := first_errors(list(_refused_variables(spec))):
+        raise SpecRefused(tuple(refusals))
     return replace(
         spec,
         nodes=_names("placement.nodes", spec.nodes, parse_node_name),
         racks=_names("placement.racks", spec.racks, parse_rack),
     )
+
+
+def _refused_variables(spec: JobSpec) -> Iterator[str]:
+    for name, _ in spec.environment:
+        if path := FIELD_VARIABLES.get(name):
+            yield f"environment: {name} is reserved; set the field `{path}` instead"
 
 
 def _names(path: str, texts: tuple[str, ...], validate: Callable[[str], str]) -> tuple[str, ...]:
@@ -100,8 +109,11 @@ def _names(path: str, texts: tuple[str, ...], validate: Callable[[str], str]) ->
         raise SpecRefused((f"{path} {bad}",)) from None
 
 
-def spec_of(document: object) -> JobSpec:
-    """Parse a spec from a decoded document. Raises `SpecRefused`."""
+def spec_of(document: object, *, keeps_unknown_fields: bool = False) -> JobSpec:
+    """Parse a spec from a decoded document. Raises `SpecRefused`.
+
+    `keeps_unknown_fields` is for the journal, which must open after a rollback.
+    """
     if not isinstance(document, Mapping):
         raise SpecRefused(("is not a mapping; the smallest spec is `name:` and `command:`",))
     errors: list[str] = []
@@ -113,10 +125,14 @@ def spec_of(document: object) -> JobSpec:
 
     # Parse each field, and collect the errors instead of stopping at the first.
     parsed: dict[str, Any] = {}
+    unknown_fields = []
     for path, value in values.items():
         if len(errors) > ERRORS_MAX:
             break
         spec_key = KEYS.get(path)
+        if spec_key is None and keeps_unknown_fields:
+            unknown_fields.append((path, json.dumps(value)))
+            continue
         if spec_key is None:
             errors.append(_unknown_line(path, value))
             continue
@@ -134,7 +150,7 @@ def spec_of(document: object) -> JobSpec:
         raise SpecRefused(tuple(first_errors(errors)))
 
     # Only a spec whose fields are all valid is checked for contradictions between them.
-    spec = JobSpec(**parsed)
+    spec = JobSpec(**parsed, unknown_fields=tuple(unknown_fields))
     if contradictions := tuple(_contradictions(spec)):
         raise SpecRefused(contradictions)
     return spec
@@ -142,16 +158,19 @@ def spec_of(document: object) -> JobSpec:
 
 def document_of(spec: JobSpec) -> SpecDocument:
     """Serialize a spec, omitting default values."""
+    values = {
+        key.path: plain_value(key, value)
+        for key in KEYS.values()
+        if (value := getattr(spec, key.attribute)) != key.default
+    }
+    values |= {path: json.loads(text) for path, text in spec.unknown_fields}
     document: dict[str, Any] = {}
-    for key in KEYS.values():
-        value = getattr(spec, key.attribute)
-        if not key.is_needed and value == key.default:
-            continue
-        *parents, last = key.path.split(".")
+    for path, value in values.items():
+        *parents, last = path.split(".")
         section = document
         for name in parents:
             section = section.setdefault(name, {})
-        section[last] = plain_value(key, value)
+        section[last] = value
     return cast("SpecDocument", document)  # a test compares the type with `KEYS`
 
 

@@ -21,7 +21,7 @@ RESERVED = ("CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVI
 WORDS_MAX = 1000
 WORD_CHARACTERS_MAX = 32_000
 PREDECESSORS_MAX = 1000
-"""The journal stores their IDs in one variable, so they must fit `WORD_CHARACTERS_MAX`."""
+"""After a rollback, 0.12.0 stores their IDs in one variable, of at most `WORD_CHARACTERS_MAX`."""
 
 
 def parse_name(value: object) -> str:

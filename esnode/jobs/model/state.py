@@ -15,7 +15,6 @@ from dataclasses import asdict, fields
 from typing import Any, TypeVar
 
 from cluster.base.structs import replace
-from esnode.base.inputs.errors import BadValue
 from esnode.jobs.model.checkpoint_evidence import CheckpointEvidence
 from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
 from esnode.jobs.model.ids import JobId
@@ -46,11 +45,12 @@ from esnode.jobs.model.records import (
     Submitted,
     TimeLimitChanged,
 )
-from esnode.jobs.model.spec import KEYS, PRIORITY_MAX, JobSpec, SpecKey
-from esnode.jobs.model.spec_parser import SpecRefused, document_of, plain_value, spec_of
+from esnode.jobs.model.spec import PRIORITY_MAX
+from esnode.jobs.model.spec_parser import SpecRefused, document_of
+from esnode.jobs.model.stored_spec import decode_stored_spec, stored_spec_of
+from esnode.jobs.model.stored_spec import encode_stored_spec as encode_stored_spec
 from esnode.jobs.model.submitted_files import with_file_variables
 from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX
-from esnode.model.documents.job_spec import SpecDocument
 from esnode.model.job_states import LIVE_PHASES, OWNED_PHASES, Phase
 
 T = TypeVar("T", Job, Owner, StopRequested, CheckpointEvidence, GpuUseTotals)
@@ -247,7 +247,7 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
             return replace(
                 job,
                 phase=Phase.RUNNING,
-                # Only an older agent, after a rollback, starts a job that still has predecessors.
+                # Only 0.11.0, after a rollback, has started a job that still had predecessors.
                 spec=job.spec and without_predecessors(job.spec, predecessors_of(job.spec)),
                 attempt=record.attempt,
                 gpus=record.gpus,
@@ -455,65 +455,10 @@ def _added(before: float | None, more: float | None) -> float | None:
     return before if more is None else (before or 0.0) + more
 
 
-def decode_stored_spec(text: str) -> JobSpec:
-    """Decode a spec stored in the journal. Raises `InvalidJobTransition`."""
-    try:
-        return _stored_spec(json.loads(text))
-    except (ValueError, SpecRefused) as error:
-        raise InvalidJobTransition(f"a job's spec in the journal cannot be read: {error}") from None
-
-
-def encode_stored_spec(spec: JobSpec) -> str:
-    """Encode a spec for the journal."""
-    return json.dumps(_stored_document(spec), separators=(",", ":"))
-
-
-def _stored_document(spec: JobSpec) -> SpecDocument:
-    """Serialize a spec, with the fields of later releases as environment variables."""
-    for key in KEYS.values():
-        value = getattr(spec, key.attribute)
-        if key.stored_as and key.needs_later_release(value):
-            environment = (*spec.environment, (key.stored_as, _stored_text(key, value)))
-            changes: dict[str, Any] = {key.attribute: key.default, "environment": environment}
-            spec = replace(spec, **changes)
-    return document_of(spec)
-
-
-def _stored_text(key: SpecKey, value: object) -> str:
-    plain = plain_value(key, value)
-    return ",".join(plain) if isinstance(plain, list) else f"{plain}{key.stored_unit}"
-
-
-def _stored_spec(document: object) -> JobSpec:
-    spec = spec_of(document)
-    for key in KEYS.values():
-        if key.stored_as:
-            spec = _restore_field(spec, key)
-    return spec
-
-
-def _restore_field(spec: JobSpec, key: SpecKey) -> JobSpec:
-    """Turn a stored variable back into its field.
-
-    A user can set the variable too. It stays a variable unless the result is a valid spec.
-    """
-    environment = dict(spec.environment)
-    text = environment.pop(key.stored_as, None)
-    if text is None:
-        return spec
-    try:
-        value = key.parse(text)
-        changes: dict[str, Any] = {key.attribute: value, "environment": tuple(environment.items())}
-        restored = spec_of(document_of(replace(spec, **changes)))
-    except (BadValue, SpecRefused):
-        return spec
-    return restored if key.needs_later_release(value) and _stored_text(key, value) == text else spec
-
-
 def state_of(job: Job) -> str:
     """Serialize a job's whole state."""
     document = asdict(replace(job, spec=None))
-    document["spec"] = None if job.spec is None else _stored_document(job.spec)
+    document["spec"] = None if job.spec is None else document_of(job.spec)
     return json.dumps(document, separators=(",", ":"))
 
 
@@ -541,7 +486,7 @@ def job_of(state: str) -> Job:
             "phase": Phase(document["phase"]),
             "gpus": tuple(document["gpus"]),
             "moved_unix_seconds": tuple(document.get("moved_unix_seconds", ())),
-            "spec": None if spec is None else _stored_spec(spec),
+            "spec": None if spec is None else stored_spec_of(spec),
             "owner": _build(Owner, {**owner, "groups": tuple(owner["groups"])}),
             "result": None if result is None else Result(result),
             "checkpoint": evidence and _build(CheckpointEvidence, evidence),

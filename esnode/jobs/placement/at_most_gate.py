@@ -84,7 +84,7 @@ class AtMostGate:
 
 
 def _takes_part(job: Job) -> bool:
-    return job.spec is not None and job.spec.at_most > 0 and not job.awaits_predecessors
+    return job.spec is not None and job.spec.at_most > 0 and job.is_eligible
 
 
 def _has_resources(reserved: Job) -> bool:

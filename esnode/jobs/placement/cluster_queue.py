@@ -243,7 +243,7 @@ class ClusterQueue:
             return
         self._grouped_for = grouped_for
         self._forget_handovers(job_table, now)
-        ready = (job for job in job_table.held(Phase.QUEUED) if not job.awaits_predecessors)
+        ready = (job for job in job_table.held(Phase.QUEUED) if job.is_eligible)
         queued = (job for job in ready if job.id not in left_out)
         for job in job_table.held(Phase.HANDED, Phase.GONE):
             if job.id in self._places and (allocation := allocation_of(job, now)):
@@ -472,7 +472,7 @@ class ClusterQueue:
 
     def is_kept_out(self, job: Job) -> bool:
         """Whether a queued job's own spec keeps it out of the order for now."""
-        return job.awaits_predecessors or job.id in self.at_most.reasons
+        return not job.is_eligible or job.id in self.at_most.reasons
 
     def limit_reason(self, user: str) -> str:
         """Return the pending reason of a job that its user's GPU limit holds back."""

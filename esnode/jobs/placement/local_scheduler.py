@@ -311,7 +311,9 @@ class LocalScheduler:
         for job in sorted(job_table.held(Phase.QUEUED), key=queue_age_key):
             place = self.queue.place_of(job.id)
             alike = by_group.setdefault(place[0].key, []) if place else []
-            if job.id in held_back:
+            if reason := job.unknown_fields_reason:
+                candidates.waits[job.id] = (reason,)
+            elif job.id in held_back:
                 candidates.waits[job.id] = (held_back[job.id],)
             elif job.awaits_predecessors:
                 candidates.waits[job.id] = ("waits for other jobs",)

@@ -18,7 +18,7 @@ from esnode.base.clock import unix_seconds
 from esnode.jobs.model.ids import make_job_id
 from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import Submitted
-from esnode.jobs.model.state import encode_stored_spec
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from tests.benchmarks.measuring import cpu_seconds
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.job_agents import end_all

@@ -15,7 +15,7 @@ from esnode.jobs.model.records import (
     Submitted,
 )
 from esnode.jobs.model.spec import JobSpec
-from esnode.jobs.model.state import encode_stored_spec
+from esnode.jobs.model.stored_spec import encode_stored_spec
 
 JOB = JobId("01jd0000000000000000000000")
 OTHER = JobId("01jd0000000000000000000001")

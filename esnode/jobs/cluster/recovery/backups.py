@@ -35,7 +35,8 @@ from esnode.jobs.model.records import (
     Submitted,
 )
 from esnode.jobs.model.spec import JobSpec
-from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.model.job_states import Phase
 
 CLOSINGS_RPC = "job-closings/1"

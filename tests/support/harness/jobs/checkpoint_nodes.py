@@ -34,7 +34,7 @@ from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import Starting, Submitted
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.spec_parser import spec_of
-from esnode.jobs.model.state import encode_stored_spec
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from tests.support.builders.checkpoint_trees import (
     DESTINATION,
     QUICK,

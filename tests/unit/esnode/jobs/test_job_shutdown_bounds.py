@@ -19,7 +19,7 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.spec_parser import spec_of
-from esnode.jobs.model.state import encode_stored_spec
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.jobs.placement.decisions import SchedulingResult
 from esnode.power.gate import PowerGate
 from tests.support.builders.job_records import JOB, NOW, starting, submitted

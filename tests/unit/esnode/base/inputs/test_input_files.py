@@ -13,7 +13,7 @@ from esnode.base.inputs import files
 from esnode.base.inputs.documents import parse_json, parse_toml, parse_yaml
 from esnode.base.inputs.errors import BadDocument
 from esnode.jobs.model.spec_parser import SpecRefused, read_spec, spec_notes
-from esnode.jobs.model.state import decode_stored_spec, encode_stored_spec
+from esnode.jobs.model.stored_spec import decode_stored_spec, encode_stored_spec
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.genesis_file import NAME_PATHS, read_rack_spec
 from esnode.telemetry.collectors.textfile import TextfileCollector

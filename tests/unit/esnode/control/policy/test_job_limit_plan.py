@@ -21,7 +21,7 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.job_wire import encode_job
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.spec_parser import SpecRefused, read_spec
-from esnode.jobs.model.state import decode_stored_spec, encode_stored_spec
+from esnode.jobs.model.stored_spec import decode_stored_spec, encode_stored_spec
 from esnode.jobs.placement.rules.curves import default_curve
 from esnode.model.job_states import Phase
 from esnode.model.power_shortfall import PowerShortfall
@@ -138,10 +138,10 @@ def test_any_power_option_gives_watts_or_an_error():
         assert parse_options(f"{comment} esnode:migrate").migrate
 
 
-def test_limit_is_a_field_on_the_wire_but_not_in_the_journal():
+def test_limit_is_a_field_on_the_wire_and_in_the_journal():
     assert json.loads(encode_job(OWN_JOB, NOW))["spec"]["power"] == {"limit": 450}
     stored = encode_stored_spec(LIMITED)
-    assert not json.loads(stored).get("power")
+    assert json.loads(stored)["power"] == {"limit": 450}
     assert decode_stored_spec(stored) == LIMITED
 
 

@@ -22,7 +22,7 @@ from esnode.jobs.inventory.current import Inventory
 from esnode.jobs.inventory.scheduler_jobs import SchedulerJob, TrackedJob
 from esnode.jobs.inventory.workloads import Workload, list_workloads
 from esnode.jobs.model.spec_parser import SpecRefused, spec_of
-from esnode.jobs.model.state import decode_stored_spec, encode_stored_spec
+from esnode.jobs.model.stored_spec import decode_stored_spec, encode_stored_spec
 from esnode.model.readings.app import TokenCount
 from esnode.model.readings.gpu import GpuIdentity, GpuProcess, GpuReading, ProcessOwner
 from esnode.model.readings.sample import SourceStatus
@@ -198,13 +198,12 @@ def test_pod_annotation_sets_the_reserve(text, choice):
 
 
 @pytest.mark.parametrize("value", [True, "off", "400W"])
-def test_job_field_is_stored_where_older_agents_accept_it(value):
+def test_job_field_survives_the_journal(value):
     document = {"name": "a", "command": ["x"], "power": {"reserve": value, "limit": 500}}
     spec = spec_of(document | {"devices": {"gpu": 1}})
 
     stored = encode_stored_spec(spec)
 
-    assert '"reserve"' not in stored
     assert decode_stored_spec(stored) == spec
     assert spec.power_reserve == parse_reserve(value)
 

@@ -14,7 +14,8 @@ from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
 from esnode.jobs.model.ids import make_job_id
 from esnode.jobs.model.records import Submitted
 from esnode.jobs.model.spec_parser import spec_of
-from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.model.job_states import Phase
 
 FIRST, JOB = (make_job_id(0.0, random.Random(seed)) for seed in range(2))

@@ -10,9 +10,8 @@ from hypothesis import strategies as st
 from esnode.jobs.inventory.metering import metrics_url_of
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.own_port import stored_url, url_with_port
-from esnode.jobs.model.spec import newest_field
 from esnode.jobs.model.spec_parser import spec_of
-from esnode.jobs.model.state import encode_stored_spec
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.model.job_states import Phase
 from tests.support.builders.job_records import JOB
 
@@ -31,15 +30,13 @@ def test_server_is_scraped_at_its_own_port_once_that_is_known(host, port):
     assert metrics_url_of(job.spec) is None
     assert metrics_url_of(job.with_port(20123).spec) == f"http://{host}:20123/api/metrics"
     stored = json.loads(encode_stored_spec(job.spec))
-    assert urlsplit(stored["engine"]["url"]).port == 0  # which 0.11.0 can read
-    assert newest_field(job.spec).since == (0, 12)
+    assert urlsplit(stored["engine"]["url"]).port == 0
 
 
-def test_fixed_port_stays_and_needs_no_later_agent():
+def test_fixed_port_stays():
     job = server("http://127.0.0.1:8000")
 
     assert job.with_port(20123) is job
-    assert newest_field(job.spec) is None
 
 
 @given(st.text("a/:0$", max_size=12), st.integers(1, 65535))

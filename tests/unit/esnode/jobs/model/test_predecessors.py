@@ -7,7 +7,8 @@ from esnode.jobs.model.ids import make_job_id
 from esnode.jobs.model.records import PredecessorsEnded, Submitted, decode_record, encode_record
 from esnode.jobs.model.spec_parser import spec_of
 from esnode.jobs.model.spec_values import PREDECESSORS_MAX
-from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.stored_spec import encode_stored_spec
 
 JOB, *OTHERS = (make_job_id(0.0, random.Random(seed)) for seed in range(PREDECESSORS_MAX + 1))
 

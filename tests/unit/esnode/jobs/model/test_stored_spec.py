@@ -1,50 +1,70 @@
-"""On disk, the newer fields of a job's spec are stored as environment variables, for older agents.
+"""The journal stores a job's fields under their names, and reads what other releases stored."""
 
-Each field must be read back unchanged, or a restart would reset it.
-"""
+import json
 
 import pytest
 
-from cluster.base.structs import replace
-from esnode.jobs.model.spec import KEYS
-from esnode.jobs.model.spec_parser import spec_of
-from esnode.jobs.model.state import decode_stored_spec, encode_stored_spec
+from esnode.jobs.model.field_variables import FIELD_VARIABLES
+from esnode.jobs.model.spec_parser import SpecRefused, document_of, spec_of, submitted_spec
+from esnode.jobs.model.stored_spec import decode_stored_spec, encode_stored_spec
+from tests.support.builders.job_fields import document_with_variable, spec_with_field
 
-EXAMPLES = {
-    "JOB_CHECKPOINT_PATH_FOR_ESNODE": "/out/run 1",
-    "JOB_INSTRUMENT_FOR_ESNODE": "true",
-    "JOB_TIME_LIMIT_FOR_ESNODE": "90m",
-    "JOB_POWER_LIMIT_FOR_ESNODE": "300",
-    "JOB_POWER_RESERVE_FOR_ESNODE": "400",
-    "JOB_RESUME_ARGS_FOR_ESNODE": "--resume 'a b'",
-    "JOB_NOTIFY_FOR_ESNODE": "true",
-    "JOB_ACCOUNT_FOR_ESNODE": "domain users",
-    "JOB_INTERACTIVE_FOR_ESNODE": "true",
-    "JOB_AFTER_FOR_ESNODE": "01aaaaaaaaaaaaaaaaaaaaaaaa,01bbbbbbbbbbbbbbbbbbbbbbbb",
-    "JOB_AFTER_ANY_FOR_ESNODE": "01aaaaaaaaaaaaaaaaaaaaaaaa",
-    "JOB_AT_MOST_FOR_ESNODE": "3",
-    "JOB_SHARED_FOR_ESNODE": "true",
-    "JOB_LOG_COPY_FOR_ESNODE": "/logs/%j.out",
-}
-STORED = {key.stored_as: key for key in KEYS.values() if key.stored_as}
+each_variable = pytest.mark.parametrize("variable", FIELD_VARIABLES)
 
 
-@pytest.mark.parametrize("variable", STORED)
-def test_field_survives_the_journal(variable):
-    assert variable in EXAMPLES, "add a value other than the default"
-    key = STORED[variable]
-    document = {
-        "name": "a",
-        "command": ["true"],
-        "devices": {"gpu": 1, "gpu_memory": "6GB"},
-        "workdir": "/data",
-    }
-    if key.attribute != "is_interactive":
-        document["checkpoint"] = {"class": "app"}
-    value = key.parse(EXAMPLES[variable])
-    spec = replace(spec_of(document), **{key.attribute: value})
+@each_variable
+def test_field_is_stored_under_its_name(variable):
+    spec = spec_with_field(variable)
 
     stored = encode_stored_spec(spec)
 
-    assert variable in stored
+    assert "environment" not in json.loads(stored)
     assert decode_stored_spec(stored) == spec
+
+
+@each_variable
+def test_variable_that_0_12_0_stored_is_read_as_its_field(variable):
+    stored = json.dumps(document_with_variable(variable))
+
+    assert decode_stored_spec(stored) == spec_with_field(variable)
+
+
+@each_variable
+def test_submission_cannot_set_a_field_through_its_variable(variable):
+    with pytest.raises(SpecRefused) as refused:
+        submitted_spec(document_with_variable(variable))
+
+    assert refused.value.lines == (
+        f"environment: {variable} is reserved; set the field `{FIELD_VARIABLES[variable]}` instead",
+    )
+
+
+@pytest.mark.parametrize(
+    "environment",
+    [
+        {"JOB_AT_MOST_FOR_ESNODE": "many"},
+        {"JOB_AT_MOST_FOR_ESNODE": "0"},
+        {"JOB_CHECKPOINT_PATH_FOR_ESNODE": "relative"},
+        {"JOB_POWER_LIMIT_FOR_ESNODE": "300W"},  # the job has no GPU
+    ],
+)
+def test_stored_variable_that_no_release_wrote_stays_a_variable(environment):
+    document = {"name": "a", "command": ["true"], "environment": environment}
+
+    assert decode_stored_spec(json.dumps(document)) == spec_of(document)
+
+
+def test_fields_of_a_later_release_are_kept_but_cannot_be_submitted():
+    document = {
+        "name": "a",
+        "command": ["true"],
+        "devices": {"gpu": 1, "slices": [1, 2]},
+        "window": {"begin": "22:00"},
+    }
+
+    spec = decode_stored_spec(json.dumps(document))
+
+    assert [path for path, _ in spec.unknown_fields] == ["devices.slices", "window"]
+    assert document_of(spec) == document
+    with pytest.raises(SpecRefused, match="window: unknown field"):
+        submitted_spec(document)

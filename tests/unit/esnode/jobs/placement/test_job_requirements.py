@@ -21,7 +21,8 @@ from esnode.jobs.migration.job_wire import decode_job, encode_job
 from esnode.jobs.model.program import NO_PROGRAM
 from esnode.jobs.model.records import Result, Resumed, StopPurpose
 from esnode.jobs.model.spec_parser import SpecRefused, document_of, read_spec, spec_of
-from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.jobs.placement.requirements import missing_files, missing_hardware
 from esnode.views.text.jobs import job_state
 from tests.support.builders import job_records as records
@@ -69,17 +70,11 @@ def test_any_time_limit_is_refused_or_survives_the_journal():
         assert JobTable(table.snapshot_records(NOW)).get(JOB).spec == spec, text
 
 
-def test_time_limit_is_a_field_on_the_wire_but_not_in_the_journal():
-    """A job's time limit is a separate field in messages to peers, but not in the job's record on
-    disk.
-
-    Release 0.2.0 rejects unknown fields. As a peer, it must refuse such a job, but after a rollback
-    it must still read its own disk.
-    """
+def test_time_limit_is_a_field_on_the_wire_and_in_the_journal():
     job = JobTable([records.submitted(spec=LIMITED)]).get(JOB)
 
     assert json.loads(encode_job(job, NOW))["spec"]["time_limit"] == "5400s"
-    assert "time_limit" not in json.loads(encode_stored_spec(LIMITED))
+    assert json.loads(encode_stored_spec(LIMITED))["time_limit"] == "5400s"
 
 
 def test_run_time_adds_up_across_nodes_and_resets_on_resume():

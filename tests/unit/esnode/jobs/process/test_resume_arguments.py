@@ -113,8 +113,7 @@ def test_shell_that_passes_arguments_on_is_accepted():
 
 
 @given(st.lists(st.text(st.characters(codec="utf-8", min_codepoint=1)), min_size=1, max_size=4))
-def test_arguments_survive_the_journal_under_a_name_that_older_agents_accept(words):
+def test_arguments_survive_the_journal(words):
     stored = state_of(job_with(words))
 
-    assert '"resume_args"' not in stored
     assert shlex.split(job_of(stored).spec.resume_arguments) == words

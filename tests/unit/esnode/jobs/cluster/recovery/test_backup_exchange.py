@@ -25,6 +25,7 @@ from esnode.jobs.cluster.recovery.backups import BACKUP_RPC, CLOSINGS_RPC, encod
 from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
 from esnode.jobs.cluster.recovery.recovery import BACKUPS_RPC, HeldBackup, RecoveryPlanner
 from esnode.jobs.model.records import Result, StopPurpose, StopRequested
+from esnode.jobs.model.spec import KEYS
 from esnode.jobs.model.state import JobTable
 from esnode.model.job_states import Phase
 from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job, stopped
@@ -172,7 +173,8 @@ async def test_refusing_peers_never_receive_the_spec(tmp_path, autojump_clock):
         assert owner.sender.status(job()) == ("n3", "")
 
 
-async def test_older_peers_are_said_to_need_an_upgrade(tmp_path, autojump_clock):
+async def test_older_peers_are_said_to_need_an_upgrade(tmp_path, autojump_clock, monkeypatch):
+    monkeypatch.setitem(KEYS, "notify", replace(KEYS["notify"], since=(99, 0)))
     async with cluster(tmp_path) as (owner, holder, other):
         refusal = "the destination rejects the job spec: notify: unknown field; did you mean name?"
         holder.refusal = other.refusal = refusal
