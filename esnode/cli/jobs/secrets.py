@@ -1,20 +1,30 @@
 """Keeps the values of a job's environment private."""
 
 import copy
+import os
 import re
 from typing import TypeVar
 
 from esnode.model.documents.jobs import JobDocument
 
-_SECRET_NAME = re.compile(
+_PASSWORD_NAME = re.compile(
     r"""
-    TOKEN(?!IZER|S|_PATH) | SECRET | PASSW | PASSPHRASE | PASSCODE | CREDENTIAL | WEBHOOK
-    | AUTH(?!OR(?!I[SZ])) | ^(BW|OP|LPASS|KEEPER)_SESSION(_|$)
-    | (API|ACCESS|PRIVATE|LICENSE|SSH|APP)_?KEY | CONN(ECTION)?_?STR | COOKIE | BEARER
-    | (?<!BY)(?<!COM)PASS$ | (^|_)(KEY|PAT|PW|CREDS?|DSN|JWT|SAS|OTP|LOGIN)\d*(_|$) | .PWD?$
+    SECRET | PASSW | PASSPHRASE | PASSCODE | AUTH$ | (?<!BY)(?<!COM)PASS$
+    | (^|_)(PW|OTP)\d*(_|$) | .PWD?$
     """,
     re.IGNORECASE | re.VERBOSE,
 )
+"""People choose these values, so they can have any length."""
+_CREDENTIAL_NAME = re.compile(
+    r"""
+    TOKEN(?!IZER|S|_PATH) | CREDENTIAL | WEBHOOK | AUTH(?!OR(?!I[SZ]))
+    | ^(BW|OP|LPASS|KEEPER)_SESSION(_|$) | (API|ACCESS|PRIVATE|LICENSE|SSH|APP)_?KEY
+    | CONN(ECTION)?_?STR | COOKIE | BEARER | (^|_)(KEY|PAT|CREDS?|DSN|JWT|SAS|LOGIN)\d*(_|$)
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+"""Settings such as `MAX_TOKEN_LEN` have these words too, so the value decides."""
+_CREDENTIAL_CHARACTERS_MIN = 16
 _URL_WITH_USER = re.compile(r"://[^/\s]*@|^[^/\s:]+:[^/\s]+@")
 _SECRET_PARAMETER = re.compile(r"(?i)(^|[?&;\s])\w*(password|pwd|secret|token|key|sig)=")
 """In a URL's query, in a connection string, or in a shell function."""
@@ -34,9 +44,17 @@ _Job = TypeVar("_Job", bound=JobDocument)
 
 def is_secret(name: str, value: str) -> bool:
     """Whether a variable looks like a credential, or an exported function seems to contain one."""
+    if _PASSWORD_NAME.search(name):
+        return True
+    if _CREDENTIAL_NAME.search(name) and _could_be_generated(value):
+        return True
     if name.startswith(_FUNCTION_PREFIX):
         value = _EXPANSION.sub("$", value)
-    return bool(_SECRET_NAME.search(name)) or any(form.search(value) for form in _SECRET_VALUES)
+    return any(form.search(value) for form in _SECRET_VALUES)
+
+
+def _could_be_generated(value: str) -> bool:
+    return len(value) >= _CREDENTIAL_CHARACTERS_MIN and not os.path.exists(value)
 
 
 def without_values(job: _Job) -> _Job:

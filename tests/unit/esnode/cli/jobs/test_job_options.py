@@ -159,7 +159,10 @@ def test_a_checkpoint_is_in_the_callers_directory_unless_the_job_has_a_private_o
 def test_all_variables_are_passed_but_those_of_the_login_and_secrets_are_named(monkeypatch, capsys):
     passed = {"HF_HOME": "/cache", "NCCL_DEBUG": "INFO", "TOKENIZERS_PARALLELISM": "false"}
     passed |= {"SEED": "11", "WINDOW_SIZE": "512", "WINDOW": "8", "PYTHONPATH": ":bin"}
-    secrets = {"HF_TOKEN": "hf_abc", "UV_INDEX_URL": "https://ada:abc@index.example/simple"}
+    secrets = {
+        "HF_TOKEN": "hf_abcdefghijklmnop",
+        "UV_INDEX_URL": "https://ada:abc@index.example/simple",
+    }
     others = {"CUDA_VISIBLE_DEVICES": "0", "SSH_AUTH_SOCK": "/s", "PAGER": "less"}
     others["GPU_DEVICE_ORDINAL"] = "5"  # Slurm sets it in an allocation, and AMD's runtime heeds it
     for name, value in (passed | secrets | others).items():
@@ -259,17 +262,24 @@ def test_a_submission_from_a_deleted_directory_is_refused(tmp_path, monkeypatch,
     assert "the current directory was deleted" in capsys.readouterr().err
 
 
-SECRET_NAMES = (
-    "DB_PASS", "MYSQL_PWD", "GITHUB_PAT", "OPENAI_APIKEY", "SLACK_WEBHOOK_URL", "SSH_PASSPHRASE",
-    "AZURE_STORAGE_CONNECTION_STRING", "NGC_APIKEY", "SSHPASS", "SENTRY_DSN", "MYPW",
-    "WANDB_KEY2", "VLLM_LOGIN", "BW_SESSION", "OP_SESSION_team", "AUTHORIZATION",
+PASSWORD_NAMES = (
+    "DB_PASS", "MYSQL_PWD", "SSH_PASSPHRASE", "SSHPASS", "MYPW", "CLIENT_SECRET", "REDISCLI_AUTH",
+    "PGPASSWORD", "NPM_CONFIG_OTP",
+)  # fmt: skip
+CREDENTIAL_NAMES = (
+    "GITHUB_PAT", "OPENAI_APIKEY", "SLACK_WEBHOOK_URL", "AZURE_STORAGE_CONNECTION_STRING",
+    "NGC_APIKEY", "SENTRY_DSN", "WANDB_KEY2", "VLLM_LOGIN", "BW_SESSION", "OP_SESSION_team",
+    "AUTHORIZATION", "HF_TOKEN",
 )  # fmt: skip
 
 
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        *((name, "abc") for name in SECRET_NAMES),
+        *((name, "abc") for name in PASSWORD_NAMES),
+        *((name, "0123456789abcdef") for name in CREDENTIAL_NAMES),
+        ("WANDB_API_KEY", "x" * 5000),  # too long to be a path
+        ("AUTHORIZATION", "Bearer abc"),
         ("DATABASE_URL", "postgres://db/x?user=a&password=abc"),
         ("OPENAI_ACCOUNT", "sk-abcdefghijklmnopqrstuvwxyz"),
     ],
@@ -288,6 +298,26 @@ def test_an_ordinary_setting_is_passed_without_a_note(monkeypatch, capsys, name)
     monkeypatch.setenv(name, "1")
 
     assert (name, "1") in spec("true").environment
+    assert capsys.readouterr().err == ""
+
+
+def test_settings_whose_names_contain_a_word_for_a_credential_are_passed(
+    monkeypatch, capsys, tmp_path
+):
+    settings = {
+        "MAX_TOKEN_LEN": "512",
+        "PRNG_KEY": "7",
+        "TEXT_KEY": "fifteen_letters",
+        "TOKEN_DROPOUT": "0.1",
+        "NUM_KEY_VALUE_HEADS": "8",
+        "PAD_TOKEN": "<|endoftext|>",
+        "HF_HUB_DISABLE_IMPLICIT_TOKEN": "1",
+        "TIKTOKEN_CACHE_DIR": str(tmp_path),
+    }
+    for name, value in settings.items():
+        monkeypatch.setenv(name, value)
+
+    assert settings.items() <= set(spec("true").environment)
     assert capsys.readouterr().err == ""
 
 
@@ -326,10 +356,10 @@ def test_what_only_a_shell_can_run_is_refused_with_advice(tmp_path, capsys, prog
 
 
 def test_a_secret_is_passed_if_it_is_asked_for(monkeypatch, capsys):
-    monkeypatch.setenv("HF_TOKEN", "hf_abc")
+    monkeypatch.setenv("HF_TOKEN", "hf_abcdefghijklmnop")
 
     for job in spec("true", env=("HF_TOKEN",)), spec("docker", "run", "-e", "HF_TOKEN", "image"):
-        assert ("HF_TOKEN", "hf_abc") in job.environment
+        assert ("HF_TOKEN", "hf_abcdefghijklmnop") in job.environment
     assert capsys.readouterr().err == ""
 
 
