@@ -63,6 +63,7 @@ install_debian_programs() {
     command -v slurmctld >/dev/null || missing+=(slurmctld slurmd slurm-client munge)
     command -v sudo >/dev/null || missing+=(sudo)
     command -v chromedriver >/dev/null || missing+=(chromium chromium-driver)
+    command -v bindfs >/dev/null || missing+=(bindfs fuse3)
     command -v tmux >/dev/null || missing+=(tmux)
     command -v screen >/dev/null || missing+=(screen)
     [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client)

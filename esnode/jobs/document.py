@@ -233,6 +233,7 @@ def describe_job(view: JobView) -> JobDocument:
         "directory": None,
         "changed_files": None,
         "conflicts": None,
+        "files_warning": None,
     }
 
 

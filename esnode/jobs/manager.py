@@ -20,7 +20,6 @@ import trio
 from cluster.base.durable import StorageError
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
-from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.base.user_directory import UserLookupTimeout, UserNames, run_user_lookup
 from esnode.jobs.dependencies import JobRefused, WorkloadDependencies
 from esnode.jobs.document import JobView, stop_loss
@@ -63,7 +62,6 @@ from esnode.jobs.model.user_limits import (
 from esnode.jobs.placement.decisions import PreemptionRequest, ScheduledStart
 from esnode.jobs.placement.machine import user_of
 from esnode.jobs.process.adapters import Adapter, JobAllocation
-from esnode.jobs.process.file_versions import present_file_variables
 from esnode.jobs.process.terminal import DISCONNECTED, TerminalContacts
 from esnode.jobs.shared_memory_watch import SharedMemoryWatch
 from esnode.jobs.stopping import StopRequest, resume_record, stop_record
@@ -90,7 +88,7 @@ _SHUTDOWN_SECONDS = 120.0
 _CONFIRM_SECONDS = 3.0
 """The wait for the ends of exited jobs to be persisted; otherwise the next agent does that."""
 _SHUTDOWN_POLL_SECONDS = 0.1
-_FILES_SECONDS = 5.0
+
 
 T = TypeVar("T")
 
@@ -603,16 +601,22 @@ class WorkloadManager:
             self._has_queue_changed = True
         return job
 
-    async def resume(self, job_id: JobId, *, by: str, may_restart: bool = False) -> Job:
-        """Queue a stopped or failed job again, with its present files; persisted on return.
+    async def resume(
+        self,
+        job_id: JobId,
+        *,
+        by: str,
+        may_restart: bool = False,
+        file_variables: dict[str, str] | None = None,
+    ) -> Job:
+        """Queue a stopped or failed job again, perhaps with other files; persisted on return.
 
         Raises:
             JobRefused: the job cannot be resumed.
         """
         await self._check_open()
-        files = await _present_files(self.find(job_id))
         now = self.deps.unix_clock()
-        record_of = partial(resume_record, may_restart=may_restart, file_variables=files)
+        record_of = partial(resume_record, may_restart=may_restart, file_variables=file_variables)
         try:
             await self.deps.journal.add_made(lambda: [record_of(self.find(job_id), by, now)])
         except StorageError as failed:
@@ -882,17 +886,6 @@ def _checkpoint_in_use(directory: str, job_id: str) -> str:
         "job would resume from its files. Choose another --checkpoint, or cancel that job. To "
         "share the directory on purpose, add `--workdir .`"
     )
-
-
-async def _present_files(job: Job) -> dict[str, str] | None:
-    """Record the files of a job that is to be resumed. Raises `JobRefused`."""
-    if job.spec is None or not job.is_resumable:
-        return None
-    if not caller_process(dict(job.spec.environment)).scripts:
-        return None
-    with files_deadline(_FILES_SECONDS):
-        return await check_user_files(present_file_variables, job.spec, job.owner)
-    raise JobRefused(f"Job {job.id} was not resumed: the folder of its script does not answer.")
 
 
 def _repeated_submission(job: Job, spec: JobSpec, owner: Owner) -> Job:

@@ -21,7 +21,7 @@ from esnode.agent.api import job_changes as _job_changes
 from esnode.agent.api import job_files as _job_files
 from esnode.agent.api.access.requests import AUTHORIZED_AS, set_subject
 from esnode.agent.api.control_socket import Caller
-from esnode.agent.api.request_body import BadRequest, json_body, required_string
+from esnode.agent.api.request_body import BadRequest, json_body, optional_string, required_string
 from esnode.agent.api.responses import error_response, json_response
 from esnode.agent.api.web import App, Request, Response
 from esnode.base.service_script import allow_jobs_command
@@ -30,12 +30,12 @@ from esnode.base.user_directory import UserLookupTimeout, name_of, run_user_look
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.document import describe_job, describe_jobs
 from esnode.jobs.manager import WorkloadManager
-from esnode.jobs.model.conflicts import conflicts_of
 from esnode.jobs.model.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.spec import PRIORITY_MAX, JobSpec
 from esnode.jobs.model.spec_parser import SpecRefused, read_spec, submitted_spec
+from esnode.jobs.present_files import FileKeeper
 from esnode.jobs.process.output import PIECE_BYTES_MAX, last_epoch, read_output
 from esnode.model.documents.jobs import JobFileDeletion, JobLogs, JobPowerCap, JobReadiness
 
@@ -45,6 +45,7 @@ REFUSED = "job-refused"
 """The error code of a valid request that the job's state does not allow."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
 _DIGITS_MAX = 18
+_BATCH_CHARACTERS_MAX = 64
 STOP_PURPOSES = (StopPurpose.CANCEL, StopPurpose.REQUEUE, StopPurpose.END)
 """The purposes of the stop route; migration has its own route."""
 
@@ -96,6 +97,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
 def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     """Add the job routes that require authorization."""
     files = _job_files.JobFiles(workloads)
+    keeper = FileKeeper()
 
     @app.post("/v1/jobs")
     async def submit(request: Request) -> Response:
@@ -111,11 +113,13 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
             job_id = job_id_of_key(f"key {request_caller(request).uid} {key}")
         job = await workloads.submit(spec, await owner_of(request_caller(request)), job_id)
         set_job_subject(request, job)
+        files_warning = await keeper.submission_warning(spec)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(workloads.wait_for_backup, job)
             nursery.start_soon(workloads.deps.wait_for_queue)
         document = describe_job(workloads.view(job.id))
-        document["conflicts"] = conflicts_of(job, workloads.job_table)
+        document["conflicts"] = []
+        document["files_warning"] = files_warning
         return json_response(document)
 
     @app.get("/v1/jobs/{job}")
@@ -147,16 +151,24 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
 
     @app.post("/v1/jobs/{job}/resume")
     async def resume(request: Request) -> Response:
-        may_restart = (await json_body(request)).get("restart", False)
+        body = await json_body(request)
+        may_restart = body.get("restart", False)
+        batch = (optional_string(body, "batch") or "")[:_BATCH_CHARACTERS_MAX]
         if not isinstance(may_restart, bool):
             raise BadRequest("restart: must be true or false")
         job = workloads.find(id_of(request.path_params["job"]))
         by = await authorize(request, job.owner)
         if not may_restart:
             await files.check_resumable(job)
-        await workloads.resume(job.id, by=by, may_restart=may_restart)
+        present = await keeper.for_resume(job, may_restart=may_restart, batch=batch)
+        await workloads.resume(
+            job.id, by=by, may_restart=may_restart, file_variables=present.variables
+        )
         set_job_subject(request, job)
-        return json_response(describe_job(workloads.view(job.id)))
+        document = describe_job(workloads.view(job.id))
+        document["changed_files"] = present.changed
+        document["files_warning"] = present.warning
+        return json_response(document)
 
     _add_queue_changes(app, workloads)
     _add_file_and_log_routes(app, workloads, files)

@@ -2,10 +2,10 @@
 
 import contextlib
 import os
-from collections.abc import Iterator
 
 from cluster.base import system
 from esnode.cli.jobs.command_files import input_files, launch_code, script_texts
+from esnode.cli.jobs.kept_projects import CommandFiles
 from esnode.cli.jobs.run_scripts import run_scripts
 from esnode.cli.jobs.submit_options import SubmitOptions
 from esnode.jobs.model.caller import (
@@ -13,30 +13,29 @@ from esnode.jobs.model.caller import (
     LIMIT_OPTIONS,
     PRIVATE_UMASK,
     CallerProcess,
-    caller_process,
 )
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_options import without_comments
 from esnode.jobs.model.outside_sessions import uses_outside_session
 from esnode.jobs.model.several_nodes import spans_several_nodes
 from esnode.jobs.model.submitted_files import file_variables
-from esnode.jobs.supervisor.submitted_files import checksum, read_small_file
+from esnode.jobs.project.files import read_small_file
 from esnode.model.documents.job_spec import SpecDocument
 
 
-def add_caller_process(document: SpecDocument, options: SubmitOptions) -> None:
+def add_caller_process(document: SpecDocument, options: SubmitOptions) -> CommandFiles:
     """Add this process's umask and limits, and what the command's files contain now."""
     command = document["command"]
     if container_command(command):
-        return  # the engine starts the container's processes
+        return CommandFiles()  # the engine starts the container's processes
 
     scripts: list[str] = []
-    paths: list[str] = []
+    named: list[str] = []
     code = all_code = ""
     # In a private directory, only absolute names refer to existing files.
     with contextlib.suppress(OSError), contextlib.chdir(document.get("workdir", "/")):
         scripts = run_scripts(command)
-        paths = list(dict.fromkeys([*scripts, *input_files(command)]))[:FILES_MAX]
+        named = list(dict.fromkeys([*scripts, *input_files(command)]))
         code = launch_code(command)
         all_code = without_comments("\n".join(script_texts(command)))
     caller = CallerProcess(
@@ -50,23 +49,11 @@ def add_caller_process(document: SpecDocument, options: SubmitOptions) -> None:
         uses_outside_session=uses_outside_session(all_code),
     )
     document["environment"] |= caller.variables()
-    contents = {path: data for path in paths if (data := read_small_file(path)) is not None}
-    document["environment"] |= file_variables(contents, scripts, document)
-
-
-def pending_changes(document: SpecDocument) -> Iterator[str]:
-    """Say what a waiting job will do about each file that has other content here."""
-    caller = caller_process(document.get("environment", {}))
-    for path, known in caller.files.items():
-        if checksum(path) in (None, known):
-            continue
-        if path not in caller.scripts:
-            effect = "the job will get the new version"
-        elif caller.scripts[path]:
-            effect = "the job will run the submitted version"
-        else:
-            effect = "it was too large to store, so the job will be held"
-        yield f"{path} has changed since the submission; {effect}"
+    compared = named[:FILES_MAX]
+    contents = {path: data for path in compared if (data := read_small_file(path)) is not None}
+    stored = [] if options.get("live_files") else scripts
+    document["environment"] |= file_variables(contents, stored, document)
+    return CommandFiles(scripts, named, code)
 
 
 def _umask() -> int:

@@ -17,7 +17,14 @@ from esnode.base.inputs.errors import BadDocument
 from esnode.base.text import counted
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.command_list import ListedCommand, read_commands
-from esnode.cli.jobs.submission import result_warnings, shell_notes, spec_of_command
+from esnode.cli.jobs.kept_projects import Draft, with_kept_projects
+from esnode.cli.jobs.store_pruning import prune_stores
+from esnode.cli.jobs.submission import (
+    agent_warnings,
+    draft_of_command,
+    result_warnings,
+    shell_notes,
+)
 from esnode.cli.jobs.submit_options import SubmitOptions
 from esnode.cli.jobs.summary import summary_line, waiting_line
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
@@ -75,8 +82,9 @@ def submit_each(
     stem = given["name"] or default_name("job" if file == "-" else PurePath(file).stem)
     if not given["name"]:
         stem = stem[:_STEM_CHARACTERS_MAX]
-    specs = _build_specs(source, commands, stem, given)
+    drafts = _build_drafts(source, commands, stem, given)
     operator = open_operator(ctx, {"socket_path": socket_path})
+    specs, project_notes = with_kept_projects(drafts, operator.agent.endpoint)
     plans = list(_plan(operator, source, commands, specs, force=given.get("is_forced", False)))
     documents = _submit(operator, source, commands, plans, is_parsable=is_parsable)
 
@@ -86,9 +94,9 @@ def submit_each(
         for plan in plans
         for line in plan.warnings
     )
-    _print_once(f"note: {line}" for line in shell_notes(ctx, first.spec, given))
-    warnings = result_warnings(ctx, first.spec, endpoint, documents[0])
-    warnings += filter(None, [documents[0].get("memory_limit_warning")])
+    notes = [*shell_notes(ctx, first.spec, given), *project_notes]
+    _print_once(f"note: {line}" for line in notes)
+    warnings = [*result_warnings(ctx, first.spec), *agent_warnings(documents[0])]
     _print_once(f"warning: {line}" for line in warnings)
     has_chosen_gpus = given["gpus"] is not None
     _print_once([summary_line(first.spec, documents[0], has_chosen_gpus=has_chosen_gpus)])
@@ -96,6 +104,7 @@ def submit_each(
         _print_once([waiting_line("each job", first.predecessor_names)])
     names = " to ".join(dict.fromkeys((specs[0].name, specs[-1].name)))
     echo(f"submitted {counted(len(specs), 'job')}: {names}", err=is_parsable)
+    prune_stores(forwarding_session(ctx, endpoint), specs)
     if is_waiting:
         with message_on_interrupt(f"the jobs continue; see `esnode job wait '{stem}-*'`"):
             _wait(forwarding_session(ctx, endpoint), documents, is_parsable=is_parsable)
@@ -106,11 +115,11 @@ def _print_once(lines: Iterable[str]) -> None:
         echo(one_line(line), err=True)
 
 
-def _build_specs(
+def _build_drafts(
     source: str, commands: Sequence[ListedCommand], stem: str, given: SubmitOptions
-) -> list[JobSpec]:
+) -> list[Draft]:
     """Exit at the first invalid command. Print the notes, which most commands share, only once."""
-    specs = []
+    drafts = []
     notes: list[str] = []
     for number, command in enumerate(commands, 1):
         where = f"{source}, line {command.line_number}"
@@ -119,17 +128,20 @@ def _build_specs(
         printed = io.StringIO()
         try:
             with contextlib.redirect_stderr(printed):
-                specs.append(spec_of_command(command.words, {**given, "name": f"{stem}-{number}"}))
+                drafts.append(
+                    draft_of_command(command.words, {**given, "name": f"{stem}-{number}"})
+                )
         except SystemExit:
             _print_once([*printed.getvalue().splitlines(), f"That is {where}. {_NONE_SUBMITTED}"])
             raise
         notes += printed.getvalue().splitlines()
-    needs_own = caller_process(dict(specs[0].environment)).needs_own_checkpoint
-    if len(specs) > 1 and needs_own and (directory := checkpoint_directory(specs[0])):
+    first = drafts[0].spec
+    needs_own = caller_process(dict(first.environment)).needs_own_checkpoint
+    if len(drafts) > 1 and needs_own and (directory := checkpoint_directory(first)):
         advice = "Add --private-workdir, or `--workdir .` if each run has its own files in it"
         fail(f"--each: all jobs would resume from {directory}. {advice}.", code=EXIT_USAGE)
     _print_once(notes)
-    return specs
+    return drafts
 
 
 def _syntax_error(shell_text: str) -> str:

@@ -1,11 +1,15 @@
 """``esnode job stop``, ``cancel`` and ``resume``."""
 
+import dataclasses
 import json
 import math
+import secrets
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
 import click
 
+from esnode.base.inputs.errors import shortened_list
 from esnode.cli.jobs.many import Selector, all_or_none, cancel_many, state_option, with_selection
 from esnode.cli.jobs.routing import job_operator, with_routing
 from esnode.cli.jobs.secrets import without_values
@@ -156,6 +160,9 @@ def resume(
     checkpoints can be resumed even if it has succeeded. A stopped job is kept until it is
     cancelled.
 
+    The job takes your present code and configuration. After a time limit it keeps the submitted
+    files, unless you add --restart.
+
     A pattern selects your jobs that failed, were stopped or were interrupted. It leaves out the
     same jobs as `esnode job wait`: those that you have cancelled or corrected, and old ones.
 
@@ -184,6 +191,8 @@ def resume(
             line = f"job {job_id} ({name}) would be resumed"
             echo(json.dumps({"id": job_id, "name": name}) if as_json else one_line(line))
         ctx.exit(code)
+    batch = secrets.token_hex(8)
+    plans = [dataclasses.replace(plan, batch=batch) for plan in plans]
     _apply_all(ctx, operator, plans, as_json=as_json, code=code)
 
 
@@ -241,6 +250,8 @@ def _apply_all(
             note(f"esnode: {error}")
             code = EXIT_DEGRADED if isinstance(error, InvalidRequest) else exit_code(error)
 
+    for line in dict.fromkeys(line for _, job in accepted for line in _file_notes(job)):
+        note(one_line(line))
     for plan, accepted_state in accepted:
         spec = accepted_state.get("spec")
         has_app_checkpoint = spec is not None and spec.get("checkpoint", {}).get("class") == "app"
@@ -262,3 +273,12 @@ def _apply_all(
             line += f"; {final_state['progress_lost']}"
         echo(json.dumps(without_values(final_state)) if as_json else one_line(line + suffix))
     ctx.exit(code)
+
+
+def _file_notes(job: JobDocument) -> Iterator[str]:
+    """Say which files a resume has changed for the job."""
+    if changed := job.get("changed_files"):
+        paths = shortened_list(changed, is_literal=True)
+        yield f"note: the resume takes the present version of {paths}"
+    if warning := job.get("files_warning"):
+        yield f"warning: {warning}"

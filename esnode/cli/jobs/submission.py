@@ -12,7 +12,7 @@ from esnode.model.documents.job_spec import SpecDocument
 from esnode.model.documents.jobs import JobDocument
 
 if TYPE_CHECKING:
-    from esnode.client import AgentEndpoint
+    from esnode.cli.jobs.kept_projects import Draft
     from esnode.jobs.model.spec import JobSpec
 
 
@@ -26,15 +26,17 @@ def shell_notes(ctx: click.Context, spec: "JobSpec", given: SubmitOptions) -> li
     return list(filter(None, notes))
 
 
-def result_warnings(
-    ctx: click.Context, spec: "JobSpec", endpoint: "AgentEndpoint", document: JobDocument
-) -> list[str]:
-    """Say why this job, or an earlier one, may succeed with a wrong result."""
-    from esnode.cli.jobs.conflicts import conflict_warnings
+def result_warnings(ctx: click.Context, spec: "JobSpec") -> list[str]:
+    """Say why the job may succeed with a wrong result."""
     from esnode.cli.jobs.shell_functions import missing_functions
 
-    functions = missing_functions(spec) if is_of_this_machine(ctx) else ()
-    return [*functions, *conflict_warnings(endpoint, document.get("conflicts") or ())]
+    return list(missing_functions(spec)) if is_of_this_machine(ctx) else []
+
+
+def agent_warnings(document: JobDocument) -> list[str]:
+    """Return what the agent cannot do for the job."""
+    warnings = document.get("memory_limit_warning"), document.get("files_warning")
+    return list(filter(None, warnings))
 
 
 def is_of_this_machine(ctx: click.Context) -> bool:
@@ -42,24 +44,25 @@ def is_of_this_machine(ctx: click.Context) -> bool:
     return system.IS_LINUX and not is_remote(ctx)
 
 
-def spec_of_command(words: tuple[str, ...], given: SubmitOptions) -> "JobSpec":
-    """Return the spec of a command, or exit with a usage error."""
+def draft_of_command(words: tuple[str, ...], given: SubmitOptions) -> "Draft":
+    """Return the job for a command, or exit with a usage error."""
     from esnode.cli.jobs.options import command_document
 
-    return build_spec(command_document(words, given), given, None)
+    return build_draft(command_document(words, given), given, None)
 
 
-def build_spec(document: SpecDocument, given: SubmitOptions, file: str | None) -> "JobSpec":
+def build_draft(document: SpecDocument, given: SubmitOptions, file: str | None) -> "Draft":
     """Apply the options to a document, or exit with a usage error."""
     from esnode.cli.jobs.caller_process import add_caller_process
+    from esnode.cli.jobs.kept_projects import Draft
     from esnode.cli.jobs.options import apply_options
     from esnode.jobs.model.spec_parser import SpecRefused, spec_of
 
     apply_options(document, given, is_job_file=file is not None)
-    if is_of_this_machine(click.get_current_context()):
-        add_caller_process(document, given)
+    is_local = is_of_this_machine(click.get_current_context())
+    files = add_caller_process(document, given) if is_local else None
     where = file or "command line"
     try:
-        return spec_of(document)
+        return Draft(spec_of(document), None if given.get("live_files") else files)
     except SpecRefused as refused:
         fail(*(f"{where}: {line}" for line in refused.lines), code=EXIT_USAGE)

@@ -16,11 +16,12 @@ from esnode.base.inputs.files import read_file
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.secrets import HIDDEN, without_values
 from esnode.cli.jobs.submission import (
-    build_spec,
+    agent_warnings,
+    build_draft,
+    draft_of_command,
     is_of_this_machine,
     result_warnings,
     shell_notes,
-    spec_of_command,
 )
 from esnode.cli.jobs.submit_options import SubmitOptions
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
@@ -38,6 +39,7 @@ from esnode.views.text.queue import queue_sentences
 from esnode.views.text.text import one_line, table
 
 if TYPE_CHECKING:
+    from esnode.cli.jobs.kept_projects import Draft
     from esnode.jobs.model.spec import JobSpec
     from esnode.sdk.base.session import Session
 
@@ -228,6 +230,12 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     help="Run in a new, empty directory, which migrates with the job. Needs no shared storage.",
 )
 @click.option(
+    "--live-files",
+    is_flag=True,
+    help="Keep no files as submitted: run those that the directory has at each start, on any node "
+    "that has a directory of that name.",
+)
+@click.option(
     "--private-defaults",
     is_flag=True,
     cls=_FlagOrVariable,
@@ -322,13 +330,18 @@ def submit(
     if given.get("interactive") and not words and file is None:
         words = (os.environ.get("SHELL") or "bash",)
 
-    spec = spec_of_command(words, given) if words else _spec_of_file(file, given)
+    from esnode.cli.jobs.kept_projects import with_kept_projects
+    from esnode.cli.jobs.store_pruning import prune_stores
+
+    draft = draft_of_command(words, given) if words else _draft_of_file(file, given)
+    spec = draft.spec
     if is_parsable and (as_json or spec.is_interactive):
         other = "--json" if as_json else "an interactive job"
         fail(f"--parsable cannot be combined with {other}. Remove --parsable.", code=EXIT_USAGE)
     if spec.is_interactive:
         _require_terminal(ctx, as_json=as_json)
     operator = open_operator(ctx, {"socket_path": socket_path})
+    (spec,), project_notes = with_kept_projects([draft], operator.agent.endpoint)
     plan = operator.plan_job(spec, force=given.get("is_forced", False))
     with message_on_interrupt(plan.uncertainty):
         document = cast("JobDocument", operator.apply(plan).document)
@@ -339,11 +352,14 @@ def submit(
             echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
         for line in shell_notes(ctx, spec, given):
             echo(f"note: {one_line(line)}", err=True)
-        for line in result_warnings(ctx, spec, operator.agent.endpoint, document):
+        for line in result_warnings(ctx, spec):
             echo(f"warning: {one_line(line)}", err=True)
     job_id = document["id"]
-    if warning := document.get("memory_limit_warning"):
-        echo(f"warning: {one_line(warning)}", err=True)
+    for line in project_notes:
+        echo(f"note: {one_line(line)}", err=True)
+    for line in agent_warnings(document):
+        echo(f"warning: {one_line(line)}", err=True)
+    prune_stores(forwarding_session(ctx, operator.agent.endpoint), [spec])
     if not as_json:
         from esnode.cli.jobs.summary import summary_line, waiting_line
 
@@ -469,7 +485,7 @@ def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]
     return command if file is None else (file, *command)
 
 
-def _spec_of_file(file: str | None, given: SubmitOptions) -> "JobSpec":
+def _draft_of_file(file: str | None, given: SubmitOptions) -> "Draft":
     from esnode.jobs.model.spec_parser import SpecRefused, document_of, read_spec
 
     if file is None:
@@ -484,7 +500,7 @@ def _spec_of_file(file: str | None, given: SubmitOptions) -> "JobSpec":
             advice = f"to run the script, use `{_command_for_script(file, given)}`"
             fail(f"{file}: not a job file; {advice}", code=EXIT_USAGE)
         fail(*(f"{file}: {line}" for line in refused.lines), code=EXIT_USAGE)
-    return build_spec(document, given, file)
+    return build_draft(document, given, file)
 
 
 def _command_for_script(file: str, given: SubmitOptions) -> str:

@@ -18,6 +18,7 @@ class SubmitOptions(TypedDict, total=False):
     is_forced: bool
     workdir: str | None
     private_workdir: bool
+    live_files: bool
     private_defaults: bool
     env: tuple[str, ...]
     env_all: bool

@@ -22,7 +22,6 @@ from esnode.base.text import UNKNOWN, duration, number, percent_text, size
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.routing import locate_job, with_routing
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
-from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo
 from esnode.jobs.model.caller import CALLER_VARIABLES
 from esnode.jobs.model.references import expanded_path
@@ -193,11 +192,7 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         held = held_job(control_endpoint(ctx, socket_path), document["id"])
         facts = _facts_of_untraced(document, trace, held)
     else:
-        facts = (
-            _brief_facts(document)
-            if sys.stdout.isatty()
-            else job_facts(document) + _pending_changes(ctx, document)
-        )
+        facts = _brief_facts(document) if sys.stdout.isatty() else job_facts(document)
     for name, value in facts:
         echo(f"{name:<12}{one_line(value)}")
     if trace:
@@ -285,16 +280,6 @@ def _facts_of_untraced(
     if trace.get("is_cancelled_after_removal"):
         state = "cancelled"
     return [*facts, ("state", state), ("last node", trace["node_name"] or UNKNOWN)]
-
-
-def _pending_changes(ctx: click.Context, job: ShownJob) -> list[tuple[str, str]]:
-    """Compare a waiting job's files here, where the user has probably edited them."""
-    from esnode.cli.jobs.caller_process import pending_changes
-
-    spec = job.get("spec")
-    if not spec or job["result"] or job["state"] in LIVE_JOB_STATES or is_remote(ctx):
-        return []
-    return [("warning", line) for line in pending_changes(spec)]
 
 
 def _brief_facts(job: ShownJob) -> list[tuple[str, str]]:

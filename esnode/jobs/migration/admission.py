@@ -29,6 +29,7 @@ from esnode.jobs.placement.rules.filters import usable_gpus
 from esnode.jobs.placement.rules.machine import NodeCapacity
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.process.file_versions import first_other_version
+from esnode.jobs.process.project_access import why_other_folder
 from esnode.jobs.process.runnable import why_not_runnable
 from esnode.model.job_states import Phase
 
@@ -101,7 +102,11 @@ class JobAdmission:
         await self.resolve_user(decoded.owner.uid)
         reason = "checking the job's files on the destination timed out"
         with files_deadline(FILES_SECONDS):
-            reason = await check_user_files(why_not_runnable, decoded.spec, decoded.paths)
+            missing = await check_user_files(why_not_runnable, decoded.spec, decoded.paths)
+            # This node reads no files as a user whose jobs it rejects.
+            if not missing and not self.why_not_as(decoded.owner):
+                missing = await check_user_files(why_other_folder, decoded.paths, decoded.owner)
+            reason = missing
         _remember(self._file_errors, work, reason)
 
     async def check_versions(self, work: bytes) -> None:

@@ -40,7 +40,8 @@ from esnode.jobs.migration.replicas import ReplacementJobs, may_overlap
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
-from esnode.jobs.process.file_versions import Versions, first_lost_script
+from esnode.jobs.process.file_versions import Versions
+from esnode.jobs.process.project_access import has_lost_file
 from esnode.jobs.process.runnable import named_paths
 from esnode.model.job_states import Phase
 
@@ -70,14 +71,17 @@ EXPIRED = "the destination's certificate has expired; see `esnode cluster alerts
 
 
 async def _check_restartable(job: Job) -> None:
-    """Raise `JobRefused` if the job would be held after the move."""
+    """Raise `JobRefused` if the job would be held after the move, or would lack a file."""
     assert job.spec is not None
-    if not caller_process(dict(job.spec.environment)).scripts:
+    caller = caller_process(dict(job.spec.environment))
+    if not (caller.scripts or caller.project):
         return
-    if await check_user_files(first_lost_script, job.spec, job.owner):
+    if await check_user_files(has_lost_file, job):
+        # Other users can read this, so it must not name the file.
         raise JobRefused(
-            f"job {job.id} cannot migrate: its script was deleted, or was edited and is too large "
-            "to store. Restore the script, or stop and resume the job to run the present files"
+            f"job {job.id} cannot migrate: one of its submitted files was deleted, or was edited "
+            "and has no stored copy. Restore the file, or stop and resume the job to run the "
+            "present files"
         )
 
 

@@ -1,14 +1,16 @@
 """Records in a spec what the command's files contain. No I/O.
 
 Each script and configuration file gets a checksum. A script that the command itself runs is also
-stored, so that an edit cannot reach the job. Both travel as variables; see `caller`.
+stored, so that an edit cannot reach the job. Both travel as variables; see `caller`. So does the
+reference to the other files of its `project`.
 """
 
 import json
 from collections.abc import Collection, Mapping
 
 from cluster.base.structs import replace
-from esnode.jobs.model.caller import FILE_VARIABLES, caller_process
+from esnode.jobs.model.caller import FILE_VARIABLES, PROJECT_VARIABLE, caller_process
+from esnode.jobs.model.project import Project, files_checksum
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.spec_values import WORD_CHARACTERS_MAX
 from esnode.jobs.model.stored_scripts import checksum_of, pack
@@ -41,3 +43,11 @@ def with_file_variables(spec: JobSpec, variables: Mapping[str, str]) -> JobSpec:
     """Return the spec with another record of its files."""
     others = {name: value for name, value in spec.environment if name not in FILE_VARIABLES}
     return replace(spec, environment=tuple(sorted({**others, **variables}.items())))
+
+
+def with_project(spec: JobSpec, project: Project, *, keeps_files: bool) -> JobSpec:
+    """Return the spec with a reference to its project. Its files must be recorded already."""
+    environment = dict(spec.environment)
+    checksum = files_checksum(caller_process(environment).files) if keeps_files else ""
+    environment[PROJECT_VARIABLE] = project._replace(files_checksum=checksum).encode()
+    return replace(spec, environment=tuple(sorted(environment.items())))

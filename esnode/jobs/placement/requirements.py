@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from esnode.base.text import counted
 from esnode.base.user_folders import reach
 from esnode.jobs.model.program import NO_PROGRAM, PATH
+from esnode.jobs.model.project import is_marker
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.placement.rules.filters import GIB
 from esnode.jobs.placement.rules.machine import GpuCapacity, NodeCapacity
@@ -46,7 +47,7 @@ def missing_files(spec: JobSpec, paths: tuple[str, ...]) -> str:
     # A relative path may appear when a checkpoint is restored.
     if all(os.path.isabs(place) and _is_absent(place) for place in places):
         return NO_PROGRAM
-    if any(map(_is_absent, paths)):
+    if any(_is_absent(path) for path in paths if not is_marker(path)):
         return "a path in the job's command or workdir is missing"
     return ""
 

@@ -47,18 +47,8 @@ def first_other_version(versions: Versions, owner: Owner) -> str:
     return next((path for path in versions if _checksum(owner, path) not in versions[path]), "")
 
 
-def first_lost_script(spec: JobSpec, owner: Owner) -> str:
-    """Return a script whose submitted version no later start could run; empty if there is none."""
-    caller = caller_process(dict(spec.environment))
-    for path, stored in caller.scripts.items():
-        present = _checksum(owner, path)
-        if present is None or (present != caller.files[path] and not stored):
-            return path
-    return ""
-
-
 def present_file_variables(spec: JobSpec, owner: Owner) -> dict[str, str]:
-    """Record the job's files anew."""
+    """Record anew the files that the job's command names."""
     caller = caller_process(dict(spec.environment))
     contents = {path: data for path in caller.files if (data := read_as(owner, path)) is not None}
     return file_variables(contents, caller.scripts, document_of(with_file_variables(spec, {})))

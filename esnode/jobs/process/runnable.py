@@ -14,8 +14,10 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from esnode.base.user_folders import reach
+from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.program import PATH
+from esnode.jobs.model.project import is_marker, project_of
 from esnode.jobs.model.spec import JobSpec
 
 PATHS_MAX = 32
@@ -68,7 +70,10 @@ def _script_names(command: Sequence[str]) -> Iterator[str]:
 
 
 def named_paths(spec: JobSpec) -> tuple[str, ...]:
-    """Return the absolute paths that the job references and that exist on this node."""
+    """Return the absolute paths that the job references and that exist on this node.
+
+    The job's marker counts even if it was deleted. The job then stays on this node.
+    """
     named = []
     if spec.workdir:
         named = [spec.workdir, *local_scripts(spec.command, spec.workdir)]
@@ -86,12 +91,22 @@ def named_paths(spec: JobSpec) -> tuple[str, ...]:
         if path.startswith("/"):
             named.append(path)
     existing = [path for path in dict.fromkeys(named) if os.path.exists(reach(path))]
-    return tuple(existing[:PATHS_MAX])
+    marker = needed_marker(spec)
+    return (*existing[: PATHS_MAX - 1], marker) if marker else tuple(existing[:PATHS_MAX])
+
+
+def needed_marker(spec: JobSpec) -> str:
+    """Return the marker that a node must see to run the job; empty if there is none."""
+    project = project_of(caller_process(dict(spec.environment)).project)
+    return project.marker if project and project.needs_marker else ""
 
 
 def why_not_runnable(spec: JobSpec, paths: tuple[str, ...]) -> str:
-    """Return which required file is missing on this node; empty if none."""
-    missing = [path for path in paths if not os.path.exists(reach(path))]
+    """Return which required file is missing on this node; empty if none.
+
+    The marker is left to `why_other_folder`, which looks as the job's user.
+    """
+    missing = [path for path in paths if not is_marker(path) and not os.path.exists(reach(path))]
     if missing:
         return f"{missing[0]} does not exist on the destination"
     if "/" not in spec.command[0] and _find_program(spec) is None:

@@ -19,7 +19,7 @@ from esnode.jobs.supervisor.output_record import (
     cut_mark,
     read_record,
 )
-from esnode.jobs.supervisor.spawn import take_user
+from esnode.jobs.supervisor.user import take_user
 
 _COPY_SECONDS = 20.0
 """A hung file system blocks the supervisor for this long, once."""

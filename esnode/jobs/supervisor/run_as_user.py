@@ -15,7 +15,8 @@ for _ in "supervisor", "jobs", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
-from esnode.jobs.supervisor.spawn import EXIT_NOT_STARTED, take_user  # noqa: E402  # needs the path
+from esnode.jobs.supervisor.spawn import EXIT_NOT_STARTED  # noqa: E402  # needs the path
+from esnode.jobs.supervisor.user import take_user  # noqa: E402  # needs the path
 
 
 def main() -> int:

@@ -3,7 +3,7 @@
 The job gets its own session, cgroups, user, priority, signal handling and environment.
 """
 
-import ctypes
+import contextlib
 import errno
 import fcntl
 import os
@@ -13,9 +13,8 @@ from typing import Any, NoReturn
 
 from esnode.jobs.supervisor.processes import Cgroup
 from esnode.jobs.supervisor.scripts import program_path, script_problem
+from esnode.jobs.supervisor.user import take_user
 
-PR_SET_NO_NEW_PRIVS = 38
-"""Source: linux/prctl.h."""
 EXIT_NOT_STARTED = 127
 OOM_SCORE = "0"
 """Resets the supervisor's lowered score to the default."""
@@ -40,12 +39,14 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int)
             from esnode.jobs.supervisor import resume as _resume  # the supervisor has imported it
 
             record = _open_record(_resume.ADDED_FILE)
+        files_notes = b""
         if launch.get("files"):
-            from esnode.jobs.supervisor import submitted_files as _submitted_files  # likewise
+            from esnode.jobs.supervisor import submitted_files  # likewise
 
-            changes_record = _open_record(_submitted_files.CHANGED_FILE)
             step = ""
-            _submitted_files.restore_scripts(launch)
+            files_notes = submitted_files.restore(
+                launch, _open_record(submitted_files.CHANGED_FILE)
+            )
         step = f"user {launch['uid']}"
         take_user(launch)
         step = str(launch["workdir"])
@@ -55,8 +56,8 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int)
             _copy_output_to(launch["log_copy"], launch["environment"])
         if launch.get("resume"):
             _resume.add_arguments(launch, record)
-        if launch.get("files"):
-            _submitted_files.report_changes(launch["files"], changes_record)
+        with contextlib.suppress(OSError):
+            os.write(2, files_notes)
         step = launch["argv"][0]
         execute(launch["argv"], launch["environment"])
     except OSError as error:
@@ -170,15 +171,3 @@ def _take_priority(nice: int) -> None:
         os.setpriority(os.PRIO_PROCESS, 0, nice)
     except PermissionError:
         return
-
-
-def take_user(launch: dict[str, Any]) -> None:
-    """Switch this process to the job's user, and forbid it to gain privileges."""
-    if os.geteuid() == 0:
-        os.setgroups(launch["groups"])
-        os.setgid(launch["gid"])
-        os.setuid(launch["uid"])
-    elif launch["uid"] != os.geteuid():
-        raise PermissionError(0, "an agent that is not root runs jobs of its own user only")
-    if launch["uid"] != 0:
-        ctypes.CDLL(None).prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)

@@ -1,110 +1,185 @@
-"""Gives a job the submitted version of its scripts, and names the other files that have changed.
+"""Mounts the submitted version of a job's files, at every start, between fork and exec.
 
-Both happen at every start, between fork and exec. There the files are read with the rights of the
-job's user, and a hung file system cannot block the supervisor or the agent.
+There a hung file system cannot block the supervisor or the agent. This process may be root, so it
+opens none of the user's paths. A child becomes the job's user, runs `project.start`, and sends a
+descriptor and a content for each file to cover. NFS and FUSE also admit only such a process.
+
+A file can be covered only through a descriptor from the new mount namespace, and a job whose files
+are unchanged must not get one. So the first child ends when it finds a file to cover, and a second
+child starts over inside the namespace.
 """
 
 import contextlib
 import json
 import os
+import socket
 import stat
-from collections.abc import Iterator, Mapping
-from typing import Any
+import struct
+from collections.abc import Mapping
+from typing import Any, NoReturn
 
-from esnode.jobs.model.stored_scripts import (
-    FILE_BYTES_MAX,
-    HELD_FOR_CHANGE,
-    checksum_of,
-    unpack,
-)
-from esnode.jobs.supervisor.private_mounts import cover_file, enter_private_mounts
+from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX
+from esnode.jobs.project.rules import FILES_MAX
+from esnode.jobs.project.start import Cover, JobHeld, SubmittedFiles, restore_files
+from esnode.jobs.supervisor.private_mounts import PrivateMounts, why_cannot_mount
+from esnode.jobs.supervisor.user import take_user
 
 CHANGED_FILE = "changed-files.json"
 """In the job's directory: the paths that differed at the last start."""
+_CHANGED_MAX = 32
 _SCRATCH_FOLDER = "work"
 """In the job's directory. It only serves as a mount point for a moment."""
+_USER_NAMESPACE_NOTE = (
+    b"esnode: to mount those files, an agent without root has put the job into a user namespace. "
+    b"Other users' files belong to `nobody` there, so ssh may refuse its configuration\n"
+)
+
+# The child's messages. Each is a header and a text; the supervisor answers a cover with an errno.
+_HEADER = struct.Struct("=cIH?q?")
+"""Kind, size of the text; for a cover also: mode, whether it has a time, the time, is read-only."""
+_ANSWER = struct.Struct("=i")
+_COVER, _NEEDS_MOUNTS, _DONE, _FAILED = b"c", b"m", b"d", b"f"
+_COVERS_MAX = 2 * FILES_MAX
 
 
-def read_small_file(path: str) -> bytes | None:
-    """Return None for a file that is unreadable, too large or not regular."""
-    try:
-        status = os.stat(path)
-        if not stat.S_ISREG(status.st_mode) or status.st_size > FILE_BYTES_MAX:
-            return None
-        with open(path, "rb") as file:
-            return file.read(FILE_BYTES_MAX)
-    except (OSError, ValueError):
-        return None
+def import_late_modules() -> None:
+    """Import what the user's process needs later. That user may be unable to read this Python."""
+    import array  # noqa: F401  # for passing descriptors
+    import fcntl  # noqa: F401  # for `Store.locked`
+    import hashlib  # noqa: F401  # for `digest_of`
 
 
-def checksum(path: str) -> str | None:
-    """Return None where `read_small_file` does."""
-    content = read_small_file(path)
-    return None if content is None else checksum_of(content)
+def restore(launch: Mapping[str, Any], record: int | None) -> bytes:
+    """Show this process and its descendants the submitted version of each edited file.
 
-
-def restore_scripts(launch: dict[str, Any]) -> None:
-    """Show this process and its descendants the submitted version of each edited script.
-
-    The script keeps its path, so `__file__`, `$0`, imports and spawned workers behave as in the
-    user's shell. Call this before changing the user and the directory.
+    A file keeps its path, so `__file__`, `$0`, imports and spawned workers behave as in the user's
+    shell. Call this just before changing the user. Returns the lines for the job's log.
 
     Raises:
         OSError: the job must not start.
     """
-    submitted = launch["files"]
-    with _as_user(launch):
-        present = {path: checksum(path) for path in launch.get("scripts", ())}
-    edited = [path for path in present if present[path] != submitted[path]]
-    for path in edited:
-        if present[path] is None:
-            raise _held(path, "is missing or unreadable")
-        if (content := unpack(launch["scripts"][path], submitted[path])) is None:
-            raise _held(path, "has changed since the submission, and was too large to store")
-        try:
-            if path == edited[0]:
-                enter_private_mounts()
-            with _as_user(launch):
-                target = os.open(path, os.O_PATH | os.O_CLOEXEC)
-            cover_file(target, content, (launch["uid"], launch["gid"]), _SCRATCH_FOLDER)
-        except OSError as error:
-            why = f"this node cannot mount the submitted version ({error.strerror})"
-            raise _held(path, f"has changed since the submission, and {why}") from None
-        _log(f"{path!r} has changed since the submission; the job runs the submitted version")
+    import_late_modules()
+    kind, text = _ask_user(launch, record, None, None)
+    if kind == _NEEDS_MOUNTS and (problem := why_cannot_mount(_SCRATCH_FOLDER)):
+        kind, text = _ask_user(launch, record, None, problem)
+    elif kind == _NEEDS_MOUNTS:
+        mounts = PrivateMounts(_SCRATCH_FOLDER)
+        kind, text = _ask_user(launch, record, mounts, "")
+        mounts.close()
+        if kind == _DONE and os.geteuid() != 0:
+            text += _USER_NAMESPACE_NOTE
+    if kind != _DONE:
+        raise OSError(0, text.decode(errors="replace"))
+    return text
 
 
-def report_changes(submitted: Mapping[str, str], record: int | None) -> None:
-    """Name the changed files in the record, and in the job's log."""
-    present = {path: checksum(path) for path in submitted}
-    changed = [path for path in submitted if present[path] != submitted[path]]
-    for path in changed:
-        result = "the job gets the present version" if present[path] else "it cannot be read now"
-        _log(f"warning: {path!r} has changed since the submission; {result}")
-    if record is not None:
-        with contextlib.suppress(OSError):
-            os.write(record, json.dumps(changed).encode())
-
-
-def _held(path: str, problem: str) -> OSError:
-    return OSError(0, f"the script {path!r} {problem}. {HELD_FOR_CHANGE}")
-
-
-def _log(line: str) -> None:
-    """Write to standard error, which is the job's log."""
-    with contextlib.suppress(OSError):
-        os.write(2, f"esnode: {line}\n".encode())
-
-
-@contextlib.contextmanager
-def _as_user(launch: dict[str, Any]) -> Iterator[None]:
-    """Take the rights of the job's user for a while. NFS may deny root."""
-    if os.geteuid() != 0:
-        yield
-        return
-    os.setgroups(launch["groups"])
-    os.setegid(launch["gid"])
-    os.seteuid(launch["uid"])
+def _ask_user(
+    launch: Mapping[str, Any], record: int | None, mounts: PrivateMounts | None, problem: str | None
+) -> tuple[bytes, bytes]:
+    """Serve a child's covers, and return the kind and the text of its last message."""
+    own_end, childs_end = socket.socketpair()
+    if (pid := os.fork()) == 0:
+        own_end.close()
+        _run_child(launch, record, _RemoteMounter(childs_end, problem))
+    childs_end.close()
     try:
-        yield
+        with own_end:
+            return _serve(own_end, mounts, (launch["uid"], launch["gid"]))
     finally:
-        os.seteuid(0)
+        os.waitpid(pid, 0)
+
+
+def _serve(
+    channel: socket.socket, mounts: PrivateMounts | None, owner: tuple[int, int]
+) -> tuple[bytes, bytes]:
+    for _ in range(_COVERS_MAX):
+        header, targets, _, _ = socket.recv_fds(channel, _HEADER.size, 1)
+        if len(header) < _HEADER.size:
+            break
+        kind, size, mode, has_time, nanoseconds, is_read_only = _HEADER.unpack(header)
+        if size > FILE_BYTES_MAX or len(text := _receive(channel, size)) < size:
+            break
+        if kind != _COVER:
+            return kind, text
+        if mounts is None or not targets:
+            break
+        code = 0
+        try:
+            mounts.cover(
+                targets[0],
+                text,
+                owner=owner,
+                mode=mode,
+                modified_nanoseconds=nanoseconds if has_time else None,
+                is_read_only=is_read_only,
+            )
+        except OSError as error:
+            code = error.errno or -1
+        os.close(targets[0])
+        channel.sendall(_ANSWER.pack(code))
+    return _FAILED, b"the process that compares the job's files has ended without a result"
+
+
+def _receive(channel: socket.socket, size: int) -> bytes:
+    """Return fewer bytes only if the other end has closed."""
+    data = b""
+    while len(data) < size and (part := channel.recv(size - len(data))):
+        data += part
+    return data
+
+
+class _RemoteMounter:
+    """The child's end. `problem` is None until the supervisor has tried to mount."""
+
+    def __init__(self, channel: socket.socket, problem: str | None) -> None:
+        self.is_root = os.geteuid() == 0
+        self._channel = channel
+        self._problem = problem
+
+    def why_unable(self) -> str:
+        """End this process, if it is the first child."""
+        if self._problem is None:
+            self.finish(_NEEDS_MOUNTS, "")
+        return self._problem
+
+    def cover(self, cover: Cover) -> None:
+        """Raises `OSError`."""
+        target = os.open(cover.path, os.O_PATH)
+        try:
+            mode = stat.S_IMODE(os.fstat(target).st_mode)
+            time = cover.modified_nanoseconds
+            header = _HEADER.pack(
+                _COVER, len(cover.content), mode, time is not None, time or 0, cover.is_read_only
+            )
+            socket.send_fds(self._channel, [header], [target])
+        finally:
+            os.close(target)
+        self._channel.sendall(cover.content)
+        (code,) = _ANSWER.unpack(_receive(self._channel, _ANSWER.size))
+        if code:
+            raise OSError(code, os.strerror(code))
+
+    def finish(self, kind: bytes, text: str) -> NoReturn:
+        """Send the last message, and exit."""
+        data = text.encode(errors="replace")
+        self._channel.sendall(_HEADER.pack(kind, len(data), 0, False, 0, False) + data)
+        os._exit(0)
+
+
+def _run_child(launch: Mapping[str, Any], record: int | None, mounter: _RemoteMounter) -> NoReturn:
+    try:
+        take_user(launch)
+        submitted = SubmittedFiles(
+            launch["job"], launch["files"], launch["scripts"], launch["project"]
+        )
+        report = restore_files(submitted, mounter)
+        if record is not None:
+            with contextlib.suppress(OSError):
+                os.write(record, json.dumps(report.changed[:_CHANGED_MAX]).encode())
+        mounter.finish(_DONE, "".join(f"esnode: {note}\n" for note in report.notes))
+    except JobHeld as held:
+        mounter.finish(_FAILED, str(held))
+    except OSError as error:
+        mounter.finish(_FAILED, f"user {launch['uid']}: {error.strerror}")
+    finally:
+        os._exit(1)  # the child must never return to its parent's code

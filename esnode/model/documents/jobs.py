@@ -139,12 +139,12 @@ class JobDirectory(TypedDict):
 
 
 class JobConflict(JobIdentity):
-    """An earlier job of the same user. One in the phase `gone` may have started or ended since."""
+    """An earlier job of the same user. Only agents before 0.13.0 report one."""
 
     changed_files: list[str]
     """The waiting job's files that had other content at the new submission."""
     shared_directory: str | None
-    """Always null."""
+    """Null."""
 
 
 class JobDocument(JobSummary):
@@ -167,12 +167,15 @@ class JobDocument(JobSummary):
     directory: NotRequired[JobDirectory | None]
     """Null except in answer to `GET`, and if the node's disk does not answer."""
     changed_files: NotRequired[list[str] | None]
-    """The scripts and configuration files that changed between the submission and the last start.
+    """Up to 32 files that the job's last start did not get as they were submitted.
 
-    Null except in answer to `GET`, and if this node has compared none.
+    In answer to a resume: the changed files that the job takes. Otherwise null except in answer to
+    `GET`, and if this node has compared none.
     """
+    files_warning: NotRequired[str | None]
+    """Why the job cannot keep its files; null except in answer to a submission or a resume."""
     conflicts: NotRequired[list[JobConflict] | None]
-    """Up to five jobs; null except in answer to a submission."""
+    """Empty in answer to a submission, and otherwise null."""
 
 
 class ShownJob(JobDocument):

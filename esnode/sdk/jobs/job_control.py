@@ -145,6 +145,8 @@ class ResumePlan(Plan):
 
     job: LocatedJob
     restart: bool
+    batch: str = ""
+    """An agent records a project's files once for all resumes with the same batch."""
 
     def _execute(self, run: Run) -> bool:
         endpoint = self.job.owner.endpoint
@@ -154,7 +156,8 @@ class ResumePlan(Plan):
             _wait_until_stopped(
                 run, self.job, fetch_job(endpoint, self.job.id), run.step_timeout_seconds
             )
-            return fetch(endpoint, RESUME_JOB, self.job.id, body={"restart": self.restart})
+            body = {"restart": self.restart, **({"batch": self.batch} if self.batch else {})}
+            return fetch(endpoint, RESUME_JOB, self.job.id, body=body)
 
         run.document = run.once("resume", send)
         return True

@@ -15,11 +15,10 @@ import pytest
 from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
 from tests.support.harness.agent.forked_commands import forked_commands
 from tests.support.harness.jobs.migration_racks import MovingRack
-from tests.support.harness.power.power_racks import NAMES
+from tests.support.harness.jobs.submitting_user import HERE, THERE, User
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("as-submitted")]
 
-HERE, THERE = NAMES[:2]
 TRAINING = """
 import multiprocessing, settings
 def rate():
@@ -37,34 +36,6 @@ def rack(tmp_path_factory):
         made.names = (HERE, THERE)
         made.form()
         yield made
-
-
-class User:
-    """Runs job commands in one directory."""
-
-    def __init__(self, rack, folder):
-        self._rack, self._folder = rack, folder
-        self.variables = {}
-        self.wait_for_go = f"until [ -e {folder}/go ]; do sleep 0.2; done"
-
-    @forked_commands()
-    def job(self, *words):
-        state = f"--state-dir={self._rack.state_dir(HERE)}"
-        done = run_esnode(self._folder, state, "job", *words, timeout_seconds=90, **self.variables)
-        assert done.returncode == 0, done.stderr
-        return done
-
-    def submit(self, *words, node=HERE):
-        """Return the job's ID, and the warnings of its submission."""
-        done = self.job("submit", f"--node={node}", *words)
-        return done.stdout.split()[1], re.findall("(?m)^warning: (.*)", done.stderr)
-
-    def wait_for(self, job, state, node=HERE):
-        wait_until(lambda: self._rack.job(node, job).get("state") == state, seconds=60, why=state)
-
-    def final_log(self, job, node=HERE):
-        self.wait_for(job, "succeeded", node)
-        return self.job("logs", job).stdout
 
 
 @pytest.fixture
@@ -89,14 +60,11 @@ def test_a_script_that_is_edited_while_its_job_waits_runs_as_submitted(user, tmp
         jobs.append(job)
         assert not warnings
     first, second = jobs
-    assert "the job will run the submitted version" in user.job("show", first).stdout
-    assert "has changed" not in user.job("show", second).stdout
     (tmp_path / "go").touch()
 
-    assert user.final_log(first, node).splitlines() == [
-        f"esnode: '{script}' has changed since the submission; the job runs the submitted version",
-        f"{script} 11 0.1 0.1",
-    ]
+    note, *_, output = user.final_log(first, node).splitlines()
+    assert note == f"esnode: the job gets the submitted version, read-only, of '{script}'"
+    assert output == f"{script} 11 0.1 0.1"
     assert user.final_log(second, node) == f"{script} 12 0.01 0.01\n"
     assert json.loads(user.job("show", "--json", first).stdout)["changed_files"] == []
     assert script.read_text() == TRAINING.replace("RATE", "0.01")
@@ -114,7 +82,7 @@ def test_a_resumed_job_takes_the_files_as_they_are_at_the_resume(user, tmp_path)
     (tmp_path / "run.sh").write_text("echo edited for the next job")
     (tmp_path / "go").touch()
 
-    assert user.final_log(job).splitlines()[1:] == ["corrected"]
+    assert user.final_log(job).splitlines()[-1] == "corrected"
 
 
 def test_a_job_that_archives_its_edited_script_keeps_the_permissions(user, tmp_path):
@@ -135,6 +103,7 @@ def test_a_job_that_archives_its_edited_script_keeps_the_permissions(user, tmp_p
 def test_a_job_whose_edited_script_is_too_large_to_store_is_held(user, tmp_path):
     busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
     user.wait_for(busy, "running")
+    (tmp_path / ".git").write_text("gitdir: /nowhere")  # so that only the spec can hold the script
     data = random.Random(0).randbytes(50_000).hex()
     (tmp_path / "run.sh").write_text(f"echo submitted # {data}")
     job, _ = user.submit("--gpus=1", "--", "bash", "run.sh")
@@ -145,18 +114,6 @@ def test_a_job_whose_edited_script_is_too_large_to_store_is_held(user, tmp_path)
     assert "too large to store. To run the present files" in user.job("show", job).stdout
     user.job("resume", job)
     assert user.final_log(job) == "edited\n"
-
-
-def test_a_waiting_job_is_named_if_its_configuration_changes(user, tmp_path):
-    busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
-    user.wait_for(busy, "running")
-    (tmp_path / "a.yaml").write_text("rate: 0.1")
-    first, _ = user.submit("--gpus=1", "--", "cat", "a.yaml")
-    (tmp_path / "a.yaml").write_text("rate: 0.01")
-
-    _, (warning,) = user.submit("--", "cat", "a.yaml")
-
-    assert f"job {first} (cat) still waits, and will get the changed {tmp_path}/a.yaml" in warning
 
 
 @pytest.mark.parametrize("node", [HERE, THERE])
@@ -182,7 +139,7 @@ def test_a_checkpoint_directory_that_another_job_needs_is_refused(rack, user, tm
 
 
 @pytest.mark.slow
-def test_a_changed_configuration_is_named_after_a_migration(rack, user, tmp_path):
+def test_a_migrated_job_keeps_its_configuration(rack, user, tmp_path):
     config = tmp_path / "config.yaml"
     config.write_text("rate: 0.1\n")
     (tmp_path / "run.sh").write_text(
@@ -202,9 +159,9 @@ def test_a_changed_configuration_is_named_after_a_migration(rack, user, tmp_path
     eventually(lambda: user.job("migrate", job, "--to", target))
     (tmp_path / "go").touch()
 
-    expected = rf"(?s)rate: 0.1\n.*trap ends with 0\n.*'{config}' has changed.*rate: 0.01\n"
+    expected = rf"(?s)rate: 0.1\n.*trap ends with 0\n.*read-only, of '{config}'.*rate: 0.1\n"
     assert re.search(expected, user.final_log(job, target))
-    assert json.loads(user.job("show", "--json", job).stdout)["changed_files"] == [str(config)]
+    assert json.loads(user.job("show", "--json", job).stdout)["changed_files"] == []
 
 
 @pytest.mark.slow

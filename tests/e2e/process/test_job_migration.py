@@ -181,7 +181,8 @@ def test_a_node_with_its_own_home_takes_a_job_only_if_it_has_the_same_files(
     tied = f"the job's directory keeps it from moving to {TWO}"
     nodes = f"--node={ONE},{TWO}"
     assert tied in run("absent", "submit", nodes, "--", "true")
-    assert tied in run("same", "submit", nodes, "--checkpoint=out", "--", "true")
+    may_start = f"the job may start on {TWO}, in another folder of the same name"
+    assert may_start in run("same", "submit", nodes, "--checkpoint=out", "--", "true")
     assert tied not in run("same", "submit", nodes, "--", "true")
     copy = run("same", "submit", "--parsable", f"--node={TWO}", *script).split()[0]
     rack.wait_for(copy, TWO)

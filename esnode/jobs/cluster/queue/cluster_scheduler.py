@@ -13,6 +13,7 @@ Terms:
 - A *machine* is a `NodeCapacity`: one node's report of its GPUs, CPUs, memory and power.
 """
 
+import os
 import random
 import re
 import textwrap
@@ -60,6 +61,7 @@ from esnode.jobs.placement.rules.queue_report import NODES_MAX
 from esnode.jobs.placement.rules.queueing import order
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.sharing import SHARED_JOBS_MAX
+from esnode.jobs.process.runnable import needed_marker
 from esnode.model.job_states import Phase
 from esnode.model.uncoded_text import allocated_gpu_count, is_busy_refusal
 
@@ -874,7 +876,8 @@ def _needs(job: Job) -> object:
     paths = [word for word in spec.command if word.startswith("/") or "=/" in word]
     scripts = [word for word in spec.command if word.endswith((".py", ".sh"))]
     where = spec.workdir, dict(spec.environment).get("PATH"), spec.command[0], paths, scripts
-    return request, job.owner, where, newest_field(spec)
+    store = os.path.dirname(needed_marker(spec))
+    return request, job.owner, where, store, newest_field(spec)
 
 
 def _with_roster_identity(machine: NodeCapacity, peer: PeerNode) -> NodeCapacity:

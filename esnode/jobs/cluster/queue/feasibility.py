@@ -32,6 +32,7 @@ from esnode.jobs.model.job import Owner
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.placement.requirements import is_selected, missing_files, missing_hardware
 from esnode.jobs.process.file_versions import first_other_version
+from esnode.jobs.process.project_access import why_other_folder
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
@@ -126,7 +127,7 @@ class FeasibilityChecker:
         if refusal := self._admission.why_not_as(job.owner):
             return json_parts(_Verdict(refusal))
         verdict = await self._own_verdict(job.spec, job.paths)
-        if job.versions and not verdict.reason:
+        if not verdict.reason:
             verdict = await _compare_files(job)
         return json_parts(verdict)
 
@@ -267,6 +268,8 @@ class FeasibilityChecker:
 
 async def _compare_files(job: MigratingJob) -> _Verdict:
     with files_deadline(FILES_SECONDS):
+        if reason := await check_user_files(why_other_folder, job.paths, job.owner):
+            return _Verdict(reason)
         path = await check_user_files(first_other_version, job.versions, job.owner)
         # Shown in public job lists, so it must not name the file.
         return _Verdict(path and "it has another version of the job's script or configuration")

@@ -41,6 +41,7 @@ async def why_tied_to_node(spec: JobSpec, owner: Owner, outbound: OutboundManage
     path_only = tuple(pair for pair in spec.environment if pair[0] == "PATH")
     private_spec = replace(spec, workdir=None, checkpoint="none", environment=path_only)
     refusals: dict[str, str] = {}
+    able_to_start: set[str] = set()
 
     async def ask(peer: PeerNode) -> None:
         if not (refusal := await outbound.checkpoint_of.refusal_reason(job, peer.node_id)):
@@ -49,6 +50,9 @@ async def why_tied_to_node(spec: JobSpec, owner: Owner, outbound: OutboundManage
             replace(job, spec=private_spec), peer.node_id
         ):
             refusals[peer.name] = refusal
+            unstarted = replace(job, earlier_attempts=0)
+            if not await outbound.checkpoint_of.refusal_reason(unstarted, peer.node_id):
+                able_to_start.add(peer.name)
 
     with trio.move_on_after(_CHECK_SECONDS) as scope:
         async with trio.open_nursery() as nursery:
@@ -56,8 +60,12 @@ async def why_tied_to_node(spec: JobSpec, owner: Owner, outbound: OutboundManage
                 nursery.start_soon(ask, peer)
     if scope.cancel_called or not refusals:
         return ""
-    names = sorted(refusals)
-    return (
-        f"the job's directory keeps it from moving to {shortened_list(names)}: "
-        f"{refusals[names[0]]}. A job that needs no local files can use --private-workdir."
-    )
+    names = sorted(able_to_start or refusals)
+    effect = f"the job's directory keeps it from moving to {shortened_list(names)}"
+    if able_to_start:
+        effect = (
+            f"the job may start on {shortened_list(names)}, in another folder of the same name, "
+            "and then cannot move between nodes"
+        )
+    advice = "A job that needs no local files can use --private-workdir"
+    return f"{effect}: {refusals[names[0]]}. {advice}."

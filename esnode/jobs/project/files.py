@@ -1,0 +1,47 @@
+"""Reads and names the files of a project. All calls block."""
+
+import os
+import stat
+from typing import NamedTuple
+
+from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX
+
+
+class FileVersion(NamedTuple):
+    """A file as it was at one time."""
+
+    content: bytes
+    modified_nanoseconds: int
+
+
+def read_version(path: str) -> FileVersion | None:
+    """Return None for a file that is unreadable, too large or not regular."""
+    try:
+        # NFS revalidates its caches only on open. Without O_NONBLOCK, opening a pipe would block.
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
+    except (OSError, ValueError):
+        return None
+    try:
+        status = os.fstat(descriptor)
+        if not stat.S_ISREG(status.st_mode) or status.st_size > FILE_BYTES_MAX:
+            return None
+        content = b""
+        while len(content) < status.st_size and (part := os.read(descriptor, status.st_size)):
+            content += part
+        return FileVersion(content, status.st_mtime_ns)
+    except OSError:
+        return None
+    finally:
+        os.close(descriptor)
+
+
+def read_small_file(path: str) -> bytes | None:
+    """Return only the content, or None where `read_version` does."""
+    version = read_version(path)
+    return None if version is None else version.content
+
+
+def name_in(folder: str, path: str) -> str:
+    """Return a file's path relative to a folder. Links are resolved, except the file itself."""
+    parent, name = os.path.split(path)
+    return os.path.relpath(os.path.join(os.path.realpath(parent), name), os.path.realpath(folder))

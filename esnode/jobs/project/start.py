@@ -1,0 +1,251 @@
+"""Gives a starting job the submitted version of its files. Runs as the job's user, and blocks.
+
+A job has two records of its files. The spec holds the command's scripts, and a checksum of each
+file that the command names. The project's store holds those files and many more, but a job may
+have no store, or be on a node that does not see it. The store decides for the files that it keeps.
+"""
+
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from esnode.jobs.model.project import Project, project_of
+from esnode.jobs.model.stored_scripts import HELD_FOR_CHANGE, checksum_of, unpack
+from esnode.jobs.project import rules
+from esnode.jobs.project.files import name_in, read_small_file, read_version
+from esnode.jobs.project.rules import Action
+from esnode.jobs.project.store import KeptFile, Store, digest_of, own_list_name, read_job_list
+
+_NAMED_MAX = 5
+
+
+class SubmittedFiles(NamedTuple):
+    """What a job's spec says about its files; see `CallerProcess`."""
+
+    job_id: str
+    files: Mapping[str, str]
+    scripts: Mapping[str, str]
+    project: str
+
+
+class Cover(NamedTuple):
+    """A version to mount over a file."""
+
+    path: str
+    content: bytes
+    modified_nanoseconds: int | None
+    is_read_only: bool
+
+
+class Mounter(Protocol):
+    """The supervisor's side, which has the privileges to mount."""
+
+    is_root: bool
+
+    def why_unable(self) -> str:
+        """Get ready to mount, or return the reason. Call this before any step with an effect."""
+
+    def cover(self, cover: Cover) -> None:
+        """Raises `OSError`."""
+
+
+class JobHeld(Exception):
+    """The job must not start. The message ends with `HELD_FOR_CHANGE`."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(f"{problem}. {HELD_FOR_CHANGE}")
+
+
+class StartReport(NamedTuple):
+    """What the job gets."""
+
+    notes: list[str]
+    """For the job's log."""
+    changed: list[str]
+    """The paths of the files that the job does not get as they were submitted."""
+
+
+class _KeptProject:
+    """A job's list of files, compared with the present ones. Raises `OSError`."""
+
+    def __init__(self, project: Project, submitted: SubmittedFiles) -> None:
+        self.project = project
+        self.store = Store(os.path.dirname(project.marker))
+        self.list_name = own_list_name(project.marker, submitted.job_id)
+        self.files, self.is_settled = read_job_list(project.marker, submitted.job_id)
+        names = {path: name_in(project.folder, path) for path in submitted.files}
+        self.named_paths = {path for path in names if names[path] in self.files}
+        self.scripts = {names[path] for path in submitted.scripts if path in self.named_paths}
+        self.missing: list[str] = []
+        self.edited: list[str] = []
+        for name, file in self.files.items():
+            content = read_small_file(self.path_of(name))
+            if content is None:
+                self.missing.append(name)
+            elif digest_of(content) != file.digest:
+                self.edited.append(name)
+
+    def path_of(self, name: str) -> str:
+        """Return the path at which a file is opened."""
+        return f"{self.project.folder}/{name}"
+
+    def shown(self, names: Iterable[str]) -> list[str]:
+        """Return the paths of files as the user knows them."""
+        return [os.path.normpath(self.path_of(name)) for name in names]
+
+    def settle(self, taken: Sequence[str]) -> None:
+        """Save the list for the job's later starts, with the present version of some files."""
+        files: dict[str, KeptFile] = dict(self.files)
+        with self.store.locked():
+            for name in taken:
+                if version := read_version(self.path_of(name)):
+                    files[name] = self.store.keep(version, is_tracked=files[name].is_tracked)
+            self.store.write_list(self.list_name, files)
+
+
+def restore_files(submitted: SubmittedFiles, mounter: Mounter) -> StartReport:
+    """Have the submitted version of each edited file mounted at its path. Raises `JobHeld`."""
+    report = StartReport([], [])
+    kept = _kept_project(submitted, report)
+    others = [path for path in submitted.files if not kept or path not in kept.named_paths]
+    differing = [path for path in others if _checksum(path) != submitted.files[path]]
+    scripts = [path for path in differing if path in submitted.scripts]
+
+    action = _action(kept, mounter) if kept else Action.MOUNT
+    for path in scripts:
+        report.notes.append(_restore_script(submitted, path, mounter))
+    report.changed.extend(path for path in differing if path not in scripts)
+    if kept:
+        _restore_project(kept, action, mounter, report)
+    if report.changed:
+        report.notes.append(
+            f"warning: the job does not get the submitted version of {some_paths(report.changed)}"
+        )
+    return report
+
+
+def has_lost_file(submitted: SubmittedFiles) -> bool:
+    """Whether a later start could not give the job one of its files as submitted."""
+    try:
+        kept = _read_kept_project(submitted)
+        if kept:
+            for name in kept.edited:
+                kept.store.content(kept.files[name].digest)
+    except OSError:
+        return True
+    for path, packed in submitted.scripts.items():
+        if not kept or path not in kept.named_paths:
+            present = _checksum(path)
+            if present is None or (present != submitted.files[path] and not packed):
+                return True
+    return bool(kept and kept.missing)
+
+
+def some_paths(paths: Sequence[str]) -> str:
+    """Name the first few paths, and count the others."""
+    text = ", ".join(map(repr, paths[:_NAMED_MAX]))
+    return f"{text} and {len(paths) - _NAMED_MAX:,} more" if len(paths) > _NAMED_MAX else text
+
+
+def _read_kept_project(submitted: SubmittedFiles) -> _KeptProject | None:
+    """Return None if the job keeps only its scripts. Raises `OSError`."""
+    project = project_of(submitted.project)
+    if project is None or not project.keeps_files(submitted.files):
+        return None
+    return _KeptProject(project, submitted)
+
+
+def _kept_project(submitted: SubmittedFiles, report: StartReport) -> _KeptProject | None:
+    try:
+        return _read_kept_project(submitted)
+    except (FileNotFoundError, NotADirectoryError):
+        report.notes.append(
+            "warning: this node does not have the stored files of the job's project, so only the "
+            "command's scripts are as submitted"
+        )
+        return None
+    except OSError as error:
+        raise JobHeld(f"the stored files of the project cannot be read: {error.strerror}") from None
+
+
+def _action(kept: _KeptProject, mounter: Mounter) -> Action:
+    """Return `MOUNT` or `TAKE`, or raise `JobHeld`."""
+    if lost := kept.shown(kept.scripts.intersection(kept.missing)):
+        raise JobHeld(f"the script {lost[0]!r} is missing or unreadable")
+    action = rules.action_for(
+        kept.edited,
+        kept.scripts,
+        {name for name in kept.edited if kept.files[name].is_tracked},
+        is_first_start=not kept.is_settled,
+        has_predecessors=kept.project.has_predecessors,
+        is_agent_root=mounter.is_root,
+    )
+    script = next(iter(kept.shown(kept.scripts.intersection(kept.edited))), "")
+    if action is Action.HOLD:
+        raise JobHeld(
+            f"the script {script!r} has changed since the submission, and esnode cannot tell "
+            f"whether you or a predecessor wrote {some_paths(kept.shown(kept.edited))}"
+        )
+    if action is Action.MOUNT and kept.edited and (problem := mounter.why_unable()):
+        action = rules.action_without_mounts(kept.edited, kept.scripts)
+        if action is Action.HOLD:
+            raise _cannot_mount(script, problem)
+    return action
+
+
+def _restore_project(
+    kept: _KeptProject, action: Action, mounter: Mounter, report: StartReport
+) -> None:
+    mounted, taken = (kept.edited, []) if action is Action.MOUNT else ([], kept.edited)
+    for name in mounted:
+        file = kept.files[name]
+        try:
+            content = kept.store.content(file.digest)
+            # A write to the mounted version must fail, because it would be lost.
+            mounter.cover(
+                Cover(kept.path_of(name), content, file.modified_nanoseconds, is_read_only=True)
+            )
+        except OSError as error:
+            raise _cannot_mount(kept.shown([name])[0], str(error.strerror)) from None
+    if mounted:
+        paths = some_paths(kept.shown(mounted))
+        report.notes.append(f"the job gets the submitted version, read-only, of {paths}")
+    report.changed.extend(kept.shown([*taken, *kept.missing]))
+    if taken or not kept.is_settled:
+        try:
+            kept.settle(taken)
+        except OSError as error:  # a full disk must not prevent a start
+            report.notes.append(
+                f"warning: the list of the job's files cannot be stored ({error.strerror}), so a "
+                "later start may get other versions than this one"
+            )
+
+
+def _restore_script(submitted: SubmittedFiles, path: str, mounter: Mounter) -> str:
+    """Mount the version that the spec holds; return the note for the log."""
+    if _checksum(path) is None:
+        raise JobHeld(f"the script {path!r} is missing or unreadable")
+    if (content := unpack(submitted.scripts[path], submitted.files[path])) is None:
+        raise JobHeld(
+            f"the script {path!r} has changed since the submission, and was too large to store"
+        )
+    if problem := mounter.why_unable():
+        raise _cannot_mount(path, problem)
+    try:
+        # This job's shell code may change its project, and must not fail at the script.
+        mounter.cover(Cover(path, content, None, is_read_only=False))
+    except OSError as error:
+        raise _cannot_mount(path, str(error.strerror)) from None
+    return f"{path!r} has changed since the submission; the job runs the submitted version"
+
+
+def _cannot_mount(path: str, problem: str) -> JobHeld:
+    return JobHeld(
+        f"{path!r} has changed since the submission, and this node cannot mount the submitted "
+        f"version ({problem})"
+    )
+
+
+def _checksum(path: str) -> str | None:
+    content = read_small_file(path)
+    return None if content is None else checksum_of(content)

@@ -1,0 +1,38 @@
+"""The agent's program for a job's files: `python -I -S project_program.py`.
+
+It reads one JSON request, becomes the job's user for good, and writes one JSON reply. The request
+has the launch file's `uid`, `gid` and `groups`, the `action`, and that action's own keys.
+"""
+
+import json
+import os
+import sys
+from typing import Any
+
+ROOT = os.path.dirname(os.path.abspath(__file__))
+for _ in "supervisor", "jobs", "esnode":
+    ROOT = os.path.dirname(ROOT)
+sys.path.append(ROOT)  # isolated mode does not find the package otherwise
+
+from esnode.jobs.project.renewal import renew  # noqa: E402  # needs the path
+from esnode.jobs.project.start import SubmittedFiles, has_lost_file  # noqa: E402  # needs the path
+from esnode.jobs.supervisor.private_mounts import why_cannot_mount  # noqa: E402  # needs the path
+from esnode.jobs.supervisor.submitted_files import import_late_modules  # noqa: E402  # needs the path
+from esnode.jobs.supervisor.user import take_user  # noqa: E402  # needs the path
+
+
+def answer(request: dict[str, Any]) -> object:
+    """Serve one request."""
+    if request["action"] == "try_mounts":  # with the agent's rights, and no file of a user
+        return why_cannot_mount(request["folder"])
+    import_late_modules()
+    take_user(request)
+    submitted = SubmittedFiles(*request["submitted"])
+    if request["action"] == "find_lost":
+        return has_lost_file(submitted)
+    os.environ.update(request["environment"])  # for git
+    return renew(submitted)
+
+
+if __name__ == "__main__":
+    json.dump(answer(json.load(sys.stdin)), sys.stdout)

@@ -1,0 +1,204 @@
+"""A job gets its project's code and configuration as they were submitted."""
+
+import json
+import os
+import shutil
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from tests.support.builders.projects import commit_all, write_files
+from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.jobs.submitting_user import HERE, THERE, User
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.xdist_group("project"),
+    pytest.mark.skipif(not shutil.which("git"), reason="needs git"),
+]
+
+TRAIN = ("--", sys.executable, "train.py")
+FILES = {
+    "train.py": "import model\nprint(model.SIZE, open('config.yaml').read(), open('a.csv').read())",
+    "model.py": "SIZE = 1",
+    "config.yaml": "old",
+    "a.csv": "old",
+}
+NEXT_EXPERIMENT = {
+    "train.py": f"{FILES['train.py']}\n",
+    "model.py": "SIZE = 2",
+    "config.yaml": "new",
+}
+
+
+@pytest.fixture(scope="module")
+def rack(tmp_path_factory):
+    with ExitStack() as stack:
+        made = MovingRack(tmp_path_factory.mktemp("rack"), stack)
+        made.names = (HERE, THERE)
+        made.form()
+        yield made
+
+
+@pytest.fixture
+def user(rack, tmp_path):
+    write_files(tmp_path, FILES)
+    commit_all(tmp_path)
+    yield User(rack, tmp_path)
+    (tmp_path / "go").touch()
+
+
+@pytest.fixture
+def busy(user):
+    """A job that holds this node's GPUs until the file `go` exists."""
+    job, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
+    user.wait_for(job, "running")
+    return job
+
+
+def last_line(user, job):
+    return user.final_log(job).splitlines()[-1]
+
+
+def markers(folder):
+    (store,) = folder.glob(".git/.esnode-*")
+    return {path for path in store.glob("*-*") if "." not in path.name}
+
+
+def test_code_and_configuration_are_as_submitted_and_data_is_not(user, busy, tmp_path):
+    kept, _ = user.submit("--gpus=1", *TRAIN)
+    live, _ = user.submit("--gpus=1", "--live-files", *TRAIN)
+    write_files(tmp_path, NEXT_EXPERIMENT | {"a.csv": "new"})
+    (tmp_path / "go").touch()
+
+    assert (last_line(user, kept), last_line(user, live)) == ("1 old new", "2 new new")
+    assert (tmp_path / "config.yaml").read_text() == "new"
+
+
+def test_a_job_whose_files_are_unchanged_gets_no_namespace(user, tmp_path):
+    write_files(tmp_path, {"run.sh": "readlink /proc/self/ns/mnt; echo written >> config.yaml"})
+    write_files(tmp_path, {"outer.py": "import os; os.system('sh run.sh')"})
+
+    job, _ = user.submit("--", sys.executable, "outer.py")
+
+    assert user.final_log(job) == os.readlink("/proc/self/ns/mnt") + "\n"
+    assert (tmp_path / "config.yaml").read_text() == "oldwritten\n"
+
+
+def test_a_write_to_a_mounted_file_fails_instead_of_being_lost(user, busy, tmp_path):
+    write_files(tmp_path, {"train.py": "open('config.yaml', 'w')"})
+    job, _ = user.submit("--gpus=1", *TRAIN)
+    write_files(tmp_path, NEXT_EXPERIMENT)
+    (tmp_path / "go").touch()
+
+    user.wait_for(job, "failed")
+
+    assert "Read-only file system: 'config.yaml'" in user.job("logs", job).stdout
+
+
+def test_a_successor_takes_what_its_predecessor_wrote_unless_its_script_changed(
+    user, busy, tmp_path
+):
+    write_files(tmp_path, {"other.py": "print('submitted')"})
+    takes, _ = user.submit(f"--after={busy}", *TRAIN)
+    held, _ = user.submit(f"--after={busy}", "--", sys.executable, "other.py")
+    write_files(tmp_path, {"config.yaml": "tuned", "other.py": "print('generated')"})
+    (tmp_path / "go").touch()
+
+    assert last_line(user, takes) == "1 tuned old"
+    changed = json.loads(user.job("show", "--json", takes).stdout)["changed_files"]
+    assert changed == [str(tmp_path / "config.yaml"), str(tmp_path / "other.py")]
+    user.wait_for(held, "stopped")
+    assert "whether you or a predecessor wrote" in user.job("show", held).stdout
+    user.job("resume", held)
+    assert last_line(user, held) == "generated"
+
+
+def test_a_command_that_changes_its_project_keeps_only_its_scripts(user, tmp_path):
+    write_files(tmp_path, {"run.sh": "echo $1 > config.yaml"})
+
+    done = user.job("submit", "--", "sh", "run.sh", "1")
+
+    assert "only the command's scripts are kept as submitted, because the command" in done.stderr
+
+
+def test_a_sweep_is_recorded_once_and_so_is_its_resume(user, busy, tmp_path):
+    configs = {f"{number}.json": f"submitted {number}" for number in range(3)}
+    lines = "".join(f"sh show.sh {name}\n" for name in configs)
+    write_files(tmp_path, configs | {"runs.txt": lines, "show.sh": "cat $1; echo; test -e fixed"})
+    options = ("--name=sweep", "--gpus=1", f"--node={HERE}", "--parsable")
+    jobs = user.job("submit", *options, "--each=runs.txt").stdout.split()
+    write_files(tmp_path, dict.fromkeys(configs, "edited") | {"show.sh": "cat $1; echo # edited"})
+    (tmp_path / "go").touch()
+    for number, job in enumerate(jobs):
+        user.wait_for(job, "failed")
+        assert f"submitted {number}\n" in user.job("logs", job).stdout
+    assert len(markers(tmp_path)) == 1
+
+    done = user.job("resume", "--restart", *jobs)
+
+    assert len(markers(tmp_path)) == 2
+    assert f"takes the present version of {tmp_path}/show.sh, {tmp_path}/0.json" in done.stderr
+    assert [last_line(user, job) for job in jobs] == ["edited"] * 3
+
+
+def test_a_job_keeps_its_files_when_it_is_resumed_after_its_time_limit(user, tmp_path):
+    script = "cat config.yaml; echo; [ -e began ] || { touch began; sleep 600; }"
+    write_files(tmp_path, {"run.sh": script})
+    job, _ = user.submit("--time=3s", "--preemptible", "--", "sh", "run.sh")
+    user.wait_for(job, "stopped")
+    write_files(tmp_path, NEXT_EXPERIMENT)
+
+    assert not user.job("resume", job).stderr
+    assert last_line(user, job) == "old"
+
+
+def test_a_resume_that_cannot_store_the_project_says_so_and_runs_the_fix(user, tmp_path):
+    write_files(tmp_path, {"model.py": "SIZE = 1 / 0"})
+    job, _ = user.submit(*TRAIN)
+    user.wait_for(job, "failed")
+    (marker,) = markers(tmp_path)
+    write_files(tmp_path, NEXT_EXPERIMENT)
+    (tmp_path / ".git/config").write_text("[broken")
+
+    done = user.job("resume", "--restart", job)
+
+    assert "keeps only its scripts, because the project cannot be stored: git" in done.stderr
+    assert last_line(user, job) == "2 new old"
+    assert markers(tmp_path) == {marker}
+
+
+def test_a_submission_prunes_old_markers_except_those_of_resumable_jobs(user, tmp_path):
+    user.wait_for(user.submit(*TRAIN)[0], "succeeded")
+    (of_finished,) = markers(tmp_path)
+    user.wait_for(user.submit(*TRAIN)[0], "succeeded")
+    write_files(tmp_path, {"model.py": "SIZE = 1 / 0"})
+    finished = markers(tmp_path)
+    user.wait_for(user.submit(*TRAIN)[0], "failed")
+    (of_failed,) = markers(tmp_path) - finished
+    for path in of_finished.parent.iterdir():
+        os.utime(path, (0, 0))
+
+    user.submit(*TRAIN)
+
+    assert (of_failed.exists(), finished & markers(tmp_path)) == (True, set())
+
+
+@pytest.mark.slow
+def test_a_running_job_does_not_move_if_it_would_then_lack_a_file(rack, user, tmp_path):
+    write_files(tmp_path, {"run.sh": f"echo started; {user.wait_for_go}"})
+    job, _ = user.submit("--preemptible", "--", "sh", "run.sh", node=f"{HERE},{THERE}")
+    wait_until(lambda: "started" in user.job("logs", job).stdout, seconds=60, why="the start")
+    (target,) = (name for name in rack.names if rack.job(name, job).get("state") != "running")
+    (tmp_path / "model.py").rename(tmp_path / "net.py")
+
+    def is_refused():
+        state = f"--state-dir={rack.state_dir(HERE)}"
+        done = run_esnode(tmp_path, state, "migrate", job, "--to", target)
+        assert "one of its submitted files was deleted" in done.stderr
+
+    eventually(is_refused)
+    (tmp_path / "net.py").rename(tmp_path / "model.py")
+    eventually(lambda: user.job("migrate", job, "--to", target))
