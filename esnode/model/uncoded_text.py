@@ -155,3 +155,21 @@ BACKUP_PENDING = "no peer has confirmed the backup yet"
 def is_backup_pending(unprotected_reason: str | None) -> bool:
     """Whether a job's first backup is merely on its way. No release has a field for that."""
     return unprotected_reason == BACKUP_PENDING
+
+
+_TIME_LIMIT = r"time limit of (\d+ days?, )?\d+:\d\d:\d\d reached"
+_NAMELESS_REASON = re.compile(
+    rf"(ended (with code|by signal) \d+(: out of memory)?|{_TIME_LIMIT}|cancelled|not started"
+    r"|cannot start|needs \d+ GPUs?, and \d+ of \d+ (is|are) free|waits for \d+ jobs"
+    r"|GPU \d+(, \d+)* (does not answer|has a fault))(?=$|[ ,:;])"
+)
+
+
+def is_time_limit_reason(reason: str) -> bool:
+    """Whether a job was stopped at its time limit."""
+    return re.match(_TIME_LIMIT, reason) is not None
+
+
+def reason_without_names(reason: str) -> str:
+    """Return the start of a job's reason if that is a known phrase without a name; else empty."""
+    return found[0] if (found := _NAMELESS_REASON.match(reason)) else ""

@@ -1,64 +1,69 @@
 """Removes the names of users and jobs from a JSON document, by the document's type.
 
 Any sentence about a job can hold its name. In the types that describe jobs or people's actions,
-every string is therefore hidden unless it is listed as safe, or is plainly an ID or a time. A new
-key of such a type is hidden until someone lists it.
+every string is therefore hidden unless its key is listed here. A name can look like a number or a
+time, so the key decides, and not the value. A new key of such a type is hidden until it is listed.
 """
 
-import re
 import typing
-from collections.abc import Iterator
-from functools import cache
+from collections.abc import Callable, Iterator
+from functools import cache, partial
 from typing import Any
 
 from cluster.status.conditions import KIND_TRAITS, ConditionDocument
+from esnode.agent.api.names.identifiers import is_generated_id, is_job_identifier
+from esnode.model.hidden_names import HIDDEN
+from esnode.model.uncoded_text import reason_without_names
 
-HIDDEN = "(hidden)"
-IDENTIFIER = re.compile(
-    r"[\d_.:+TZ-]*|[0-9a-hjkmnp-tv-z]{26}|[0-9a-f]{32}|(GPU|MIG)-[\w/-]+", re.ASCII
+_JOB = (
+    "state phase result stopped_state last_state scheduler limited_by engine kind node node_name "
+    "submitted_at started_at ended_at expected_start_at progress_lost_at promised_by oom_warning "
+    "gpus replaces from_node to_node backup_node"
 )
-"""Numbers, times, and the IDs of jobs, nodes and GPUs."""
-_ALWAYS_HIDDEN = ("user", "users", "by", "operator")
-"""These hold a name even if it looks like an ID."""
-
-_JOB = "state phase result stopped_state last_state scheduler limited_by engine kind node_name"
-_EVENT = "kind code node seen_by before after"
-_INCIDENT = "symptom root_cause node"
+_EVENT = "kind code node seen_by before after at subject_id step record"
+_INCIDENT = "symptom root_cause node gpu_id gpus"
 SAFE_KEYS = {
     **dict.fromkeys(("JobSummary", "JobDocument", "ClusterJob", "ListedJobRow"), _JOB),
     **dict.fromkeys(("IncidentRow", "NodeIncident"), _INCIDENT),
-    "BlockedMigrationRow": "cause",
+    "BlockedMigrationRow": "cause job",
     "CheckpointProgress": "status",
     "ClusterEvent": _EVENT,
-    "ClusterWarning": "code severity",
+    "ClusterWarning": "code severity subject",
     "ConditionDocument": "kind severity flag",
-    "ControlDecision": "action feature word",
-    "ControlLease": "feature kind",
-    "ControlPause": "",
-    "GpuJobRow": "kind",
+    "ControlDecision": "action feature word ticket",
+    "ControlLease": "feature kind original changed",
+    "ControlPause": "at",
+    "GpuJobRow": "kind uuid mig_uuid",
     "GpuProcessRow": "kind",
     "HeldJobBackup": "",
     "IncidentCause": "cause code",
     "JobConflict": "phase",
     "JobDirectory": "",
     "JobReadiness": "state",
-    "LoggedRecord": "",
-    "MigrationRow": "cause outcome step to_name",
-    "OtherWorkload": "kind",
+    "LoggedRecord": "written_at",
+    "MigrationRow": "cause outcome step job decision to_node to_name began_at ended_at down_since",
+    "OtherWorkload": "kind gpus",
     "ProcessOwnerRow": "kind",
-    "ReplacementRow": "stage to_name",
+    "ReplacementRow": "stage job copy to_name began_at",
     "ReportRow": "kind currency nodes",
-    "ReservationRow": "from_name",
+    "ReservationRow": "job from_node from_name",
     "SchedulerCondition": "flag severity",
-    "SchedulerMigration": "cause step",
+    "SchedulerMigration": "cause step began_at",
     "SpecDocument": "",
     "UserGpus": "",
     "UserLimitsRow": "",
     "VerdictJob": "node",
     "WorkRow": "kind",
-    "WorkloadEfficiency": "kind",
+    "WorkloadEfficiency": "kind gpus",
 }
 """For each type that describes jobs or people's actions, the keys whose strings hold no name."""
+_JOB_ID_KEYS = ("id", "job", "job_id", "job_ids", "gang")
+"""These identify a job. The ID of a pod or a container is its name."""
+_OWNER_TYPES = ("OtherWorkload", "ProcessOwnerRow", "WorkRow")
+"""Their `name` identifies a job in the same way."""
+_MIXED_KEYS = ("subject", "target", "about", "jobs")
+"""These can hold a job's name, or else the ID of a job or a GPU."""
+_REASON_KEYS = ("why", "reason")
 NAMING_KEYS = {
     "ClusterJobList": "warning",
     "DeviceStatus": "set_by",
@@ -98,7 +103,7 @@ def _without_names_in(document: dict[str, Any], kind: type, own_user: str | None
         hint = hints.get(key, str)
         may_name = key in naming_keys or (safe_keys is not None and key not in safe_keys.split())
         if may_name and key != "schema" and _holds_free_text(hint):
-            result[key] = _hidden(value, keeps_ids=key not in _ALWAYS_HIDDEN)
+            result[key] = _hidden(value, partial(_shown_part, kind.__name__, document, key))
         else:
             result[key] = without_names(value, hint, own_user)
     return result | _neutral_texts(kind.__name__, document)
@@ -118,11 +123,22 @@ def _neutral_texts(kind: str, document: dict[str, Any]) -> dict[str, str]:
     return {}
 
 
-def _hidden(value: Any, *, keeps_ids: bool) -> Any:
+def _shown_part(kind: str, document: dict[str, Any], key: str, text: str) -> str:
+    """Return the part of a key's text that holds no name; empty if there is none."""
+    if key in _JOB_ID_KEYS or (key == "name" and kind in _OWNER_TYPES):
+        manager = document.get("scheduler") or document.get("kind")
+        return text if is_job_identifier(text, manager) else ""
+    if key in _MIXED_KEYS:
+        return text if is_generated_id(text) else ""
+    is_about_job = SAFE_KEYS.get(kind) == _JOB
+    return reason_without_names(text) if is_about_job and key in _REASON_KEYS else ""
+
+
+def _hidden(value: Any, shown_part: Callable[[str], str]) -> Any:
     if isinstance(value, str):
-        return value if not value or (keeps_ids and IDENTIFIER.fullmatch(value)) else HIDDEN
+        return value and (shown_part(value) or HIDDEN)
     if isinstance(value, list):
-        return [_hidden(item, keeps_ids=keeps_ids) for item in value]
+        return [_hidden(item, shown_part) for item in value]
     return {} if isinstance(value, dict) else value
 
 

@@ -3,34 +3,36 @@
 import re
 from collections.abc import Mapping
 
-from esnode.agent.api.names.documents import IDENTIFIER
+from esnode.agent.api.names.identifiers import is_generated_id, is_job_identifier
 
 _NAMING_LABELS = frozenset({"user", "operator", "job_name", "pod", "namespace", "container"})
 _NAMING_LABELS_BY_PREFIX = {
-    "esnode_work_": "name",
     "esnode_process_": "name",
     "esnode_gpu_process_": "process",
-    "esnode_node_condition": "subject",
 }
-_MAY_NAME = re.compile("|".join((*_NAMING_LABELS, *_NAMING_LABELS_BY_PREFIX, "job_id")))
+_MAY_NAME = re.compile(
+    "|".join((*_NAMING_LABELS, *_NAMING_LABELS_BY_PREFIX, "job_id", "esnode_work_", "subject"))
+)
 _SAMPLE = re.compile(r'(\w+)\{((?:[^"}]|"(?:[^"\\]|\\.)*")*)\}(.*)', re.DOTALL)
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 def has_name(metric: str, labels: Mapping[str, str]) -> bool:
     """Whether a series names a user or a job."""
-    return any(_is_naming(metric, label, value) for label, value in labels.items())
+    return any(_is_naming(metric, label, labels) for label in labels)
 
 
-def _is_naming(metric: str, label: str, value: str) -> bool:
-    if label in _NAMING_LABELS:
-        return bool(value)
-    # A container's job ID is its name.
-    may_name = label == "job_id" or any(
+def _is_naming(metric: str, label: str, labels: Mapping[str, str]) -> bool:
+    if not (value := labels[label]):
+        return False
+    if label == "job_id" or (label == "name" and metric.startswith("esnode_work_")):
+        return not is_job_identifier(value, labels.get("kind"))  # a container's ID is its name
+    if label == "subject" and metric.startswith("esnode_node_condition"):
+        return not is_generated_id(value)
+    return label in _NAMING_LABELS or any(
         metric.startswith(prefix) and label == naming
         for prefix, naming in _NAMING_LABELS_BY_PREFIX.items()
     )
-    return may_name and not IDENTIFIER.fullmatch(value)
 
 
 def _split(line: str) -> tuple[str, str] | None:
@@ -38,8 +40,10 @@ def _split(line: str) -> tuple[str, str] | None:
     if not _MAY_NAME.search(line) or (sample := _SAMPLE.fullmatch(line)) is None:
         return None
     metric, text, value = sample.groups()
-    labels = _LABEL.findall(text)
-    kept = [f'{label}="{text}"' for label, text in labels if not _is_naming(metric, label, text)]
+    labels = dict(_LABEL.findall(text))
+    kept = [
+        f'{label}="{labels[label]}"' for label in labels if not _is_naming(metric, label, labels)
+    ]
     if len(kept) == len(labels):
         return None
     return f"{metric}{{{','.join(kept)}}}" if kept else metric, value

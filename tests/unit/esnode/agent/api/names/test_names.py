@@ -123,3 +123,44 @@ def test_no_character_of_a_name_breaks_its_removal(name, kept):
 def test_entry_that_could_never_match_is_refused(entry):
     with pytest.raises(BadValue, match="not a network"):
         parse_viewer(entry)
+
+
+NUMERIC_NAMES = ("4711", "2027-01-05_0.001", "d41d8cd98f00b204e9800998ecf8427e", "GPU-test")
+JOB_ID = "01kx3a9h7v2m5q8w4e6r0t1y3z"
+
+
+@pytest.mark.parametrize("name", NUMERIC_NAMES)
+@pytest.mark.parametrize(
+    ("route", "key", "row"),
+    [
+        ("/v1/cluster/jobs", "jobs", {"id": JOB_ID, "name": None, "why": None}),
+        ("/v1/cluster/gpus", "gpus", {"jobs": [None], "job_ids": [JOB_ID]}),
+        ("/v1/report", "rows", {"kind": "esnode", "id": JOB_ID, "name": None}),
+        (
+            "/v1/cluster/timeline",
+            "events",
+            {"kind": "job", "subject": None, "jobs": [None, JOB_ID]},
+        ),
+    ],
+)
+def test_name_is_hidden_whatever_it_looks_like(name, route, key, row):
+    document = json.loads(json.dumps({key: [row]}).replace("null", f'"{name}"'))
+
+    text = json.dumps(documents.without_names(document, ROUTES[f"GET {route}"].document))
+
+    assert name not in text
+    assert JOB_ID in text
+
+
+@pytest.mark.parametrize(("kind", "is_kept"), [("slurm", True), ("docker", False)])
+def test_number_is_an_id_only_for_slurm(kind, is_kept):
+    report = {"rows": [{"kind": kind, "id": "4711"}]}
+    scrape = f'esnode_work_memory_bytes{{kind="{kind}",name="4711"}} 5\n'
+
+    hidden = documents.without_names(report, ROUTES["GET /v1/report"].document)
+
+    assert ("4711" in json.dumps(hidden), "4711" in scrape_without_names(scrape)) == (is_kept,) * 2
+
+
+def test_process_with_a_numeric_name_is_hidden():
+    assert "4711" not in scrape_without_names('esnode_process_memory_bytes{name="4711"} 5\n')
