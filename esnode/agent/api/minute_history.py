@@ -119,8 +119,10 @@ class MinuteHistoryApi:
         if not (members or is_own):
             return error_response(f"There is no rack named {shortened(rack)!r}.", 404, "no-rack")
         live = [peer for peer in members if peer.is_live][:_RACK_NODES_MAX]
+        # A node that is down is not asked, but is named as unreachable.
+        down = [peer for peer in members if not (peer.is_live or peer.has_left)]
         replies, errors = await ask_all(
-            self._peers, live, HIGHEST_RPC, _WITH_NO_BUDGET, list[HighestDraw]
+            self._peers, [*live, *down], HIGHEST_RPC, _WITH_NO_BUDGET, list[HighestDraw]
         )
         records = {peer.name: reply for peer, reply in replies}
         if is_own:

@@ -41,6 +41,16 @@ class HistoryDocument(HistoryPeriod):
     series: list[HistorySeries]
 
 
+class MaximumDraw(TypedDict):
+    """The sample of a period with the most watts. The keys are those of `HighestDraw`."""
+
+    at_ms: int
+    draw_watts: int
+    bound_watts: int
+    is_draw_complete: bool
+    is_draw_estimated: bool
+
+
 class HighestDraw(TypedDict):
     """The sample of a period in which a power domain came closest to one of its bounds."""
 
@@ -60,6 +70,8 @@ class HighestDraw(TypedDict):
     partial_minutes: int
     """How many of the recorded minutes lack some node's draw."""
     over_minutes: int
+    maximum: NotRequired[MaximumDraw]
+    """The sample with the most watts. It is another sample only if the bound has changed."""
 
 
 class RackHistory(TypedDict):
@@ -71,3 +83,4 @@ class RackHistory(TypedDict):
     nodes: list[str]
     """The nodes that have a record, the longest record first."""
     unreachable: dict[str, str]
+    """Why a node's record is missing. Only a circuit's own nodes record that circuit."""

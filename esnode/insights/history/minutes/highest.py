@@ -1,16 +1,17 @@
 """Compares the recorded draw of each power domain with each of its bounds."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from esnode.insights.history.minutes import series
 from esnode.insights.history.query import Point
 from esnode.insights.history.series import split_key
-from esnode.model.documents.history import NO_BUDGET, HighestDraw
+from esnode.model.documents.history import NO_BUDGET, HighestDraw, MaximumDraw
 
 METRICS = (
     series.MINUTE_DRAW,
     series.PARTIAL_DRAW,
+    series.MAXIMUM_DRAW,
     series.BOUND,
     series.NO_BOUND,
     series.ESTIMATED,
@@ -44,6 +45,7 @@ def _highest(
     times = sorted(draws.keys() & bounds.keys())
     if not times:
         return
+    higher_draws = {} if bound == "peak" else values[series.MAXIMUM_DRAW]
     at_ms = max(times, key=lambda at_ms: draws[at_ms] / max(1.0, bounds[at_ms]))
     yield {
         "domain": domain,
@@ -56,6 +58,36 @@ def _highest(
         "recorded_minutes": len(times),
         "partial_minutes": sum(at_ms in partial for at_ms in times),
         "over_minutes": sum(0 < bounds[at_ms] < draws[at_ms] for at_ms in times),
+        "maximum": _maximum(times, {**draws, **higher_draws}, bounds, values),
+    }
+
+
+def _maximum(
+    times: Sequence[int], draws: _Values, bounds: _Values, values: Mapping[str, _Values]
+) -> MaximumDraw:
+    at_ms = max(times, key=draws.__getitem__)
+    bound_watts = bounds[at_ms]
+    if at_ms in values[series.MAXIMUM_DRAW]:
+        # The stored bound belongs to other 60 s. The higher bound of the change applied to these.
+        position = times.index(at_ms)
+        bound_watts = max(bounds[near] for near in times[max(0, position - 1) : position + 2])
+    return {
+        "at_ms": at_ms,
+        "draw_watts": round(draws[at_ms]),
+        "bound_watts": round(bound_watts),
+        "is_draw_complete": at_ms not in values[series.PARTIAL_DRAW],
+        "is_draw_estimated": at_ms in values[series.ESTIMATED],
+    }
+
+
+def maximum_of(record: HighestDraw) -> MaximumDraw:
+    """Return a record's highest draw. An agent of 0.12.0 gives only a lower bound for that."""
+    return record.get("maximum") or {
+        "at_ms": record["at_ms"],
+        "draw_watts": record["draw_watts"],
+        "bound_watts": record["bound_watts"],
+        "is_draw_complete": False,
+        "is_draw_estimated": record.get("is_draw_estimated", False),
     }
 
 
@@ -74,5 +106,8 @@ def merge(records: Iterable[HighestDraw]) -> list[HighestDraw]:
         highest["recorded_minutes"] = longest["recorded_minutes"]
         highest["partial_minutes"] = longest["partial_minutes"]
         highest["over_minutes"] = max(one["over_minutes"] for one in group)
+        highest["maximum"] = max(
+            map(maximum_of, group), key=lambda one: (one["draw_watts"], one["is_draw_complete"])
+        )
         merged.append(highest)
     return merged

@@ -125,6 +125,8 @@ class MinuteRecorder(Recorder):
             if minute := window.take_highest():
                 name = series.MINUTE_DRAW if minute.is_complete else series.PARTIAL_DRAW
                 yield series_key(name, labels), round(minute.draw_watts)
+                if (maximum_watts := round(window.take_maximum_watts())) > round(minute.draw_watts):
+                    yield series_key(series.MAXIMUM_DRAW, labels), maximum_watts
                 if minute.bound_watts is None:
                     yield series_key(series.NO_BOUND, labels), 1
                 else:

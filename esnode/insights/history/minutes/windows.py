@@ -46,6 +46,7 @@ class MinuteWindow:
     def __init__(self) -> None:
         self._readings: deque[_Reading] = deque()
         self._highest: Minute | None = None
+        self._maximum_watts = 0.0
 
     def add(self, now: float, draw: DomainDraw, *, has_bound: bool) -> None:
         """Add a reading, which counts until the next."""
@@ -76,9 +77,15 @@ class MinuteWindow:
         )
         if self._highest is None or minute.is_higher_than(self._highest):
             self._highest = minute
+        self._maximum_watts = max(self._maximum_watts, minute.draw_watts)
+
+    def take_maximum_watts(self) -> float:
+        """Return the highest mean since the last call, whatever its bound; 0 if there is none."""
+        maximum_watts, self._maximum_watts = self._maximum_watts, 0.0
+        return maximum_watts
 
     def take_highest(self) -> Minute | None:
-        """Return the highest minute that has ended since the last call."""
+        """Return the minute that came closest to its bound since the last call."""
         highest = self._highest
         self._highest = None
         return highest

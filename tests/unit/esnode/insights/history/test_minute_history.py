@@ -122,10 +122,14 @@ async def test_gpus_are_recorded_without_a_budget(rack):
 
 def test_node_that_was_down_hides_no_overload_of_its_peers():
     record = {"domain": "rack:r01", "bound": "budget", "bound_watts": BUDGET, "partial_minutes": 0}
+    record |= {"at_ms": 0}
     long = record | {"draw_watts": 4000, "recorded_minutes": 900, "over_minutes": 0}
     short = record | {"draw_watts": 5200, "recorded_minutes": 30, "over_minutes": 2}
 
-    assert highest.merge([long, short]) == [short | {"recorded_minutes": 900}]
+    # These records are those of 0.12.0, so the maximum is only a lower bound.
+    maximum = {"at_ms": 0, "draw_watts": 5200, "bound_watts": BUDGET}
+    maximum |= {"is_draw_complete": False, "is_draw_estimated": False}
+    assert highest.merge([long, short]) == [short | {"recorded_minutes": 900, "maximum": maximum}]
 
 
 async def test_draw_without_a_budget_is_recorded_and_is_no_overload(rack):
@@ -158,3 +162,34 @@ async def test_nodes_cap_is_recorded(rack):
 
     points = await rack.points(series.NODE_CAP, 900)
     assert (points[0], points[-1]) == (2390, 1400)
+
+
+@pytest.mark.parametrize("idle_seconds", [130, 150, 170])
+@pytest.mark.parametrize("busy_seconds", [60, 240])
+async def test_maximum_is_the_highest_draw_although_a_later_one_is_closer_to_its_bound(
+    rack, idle_seconds, busy_seconds
+):
+    rack.play([1000] * idle_seconds + [2100] * busy_seconds, budget=4000)
+    rack.play([1590] * 200, budget=1700)
+
+    (record,) = highest.merge([(await rack.highest())["budget"]])
+
+    assert record["bound_watts"] == 1700
+    assert record["draw_watts"] < 1700
+    maximum = record["maximum"]
+    assert (maximum["draw_watts"], maximum["bound_watts"]) == (2100, 4000)
+    assert maximum["is_draw_complete"]
+
+
+async def test_maximum_is_kept_if_the_same_minute_has_a_closer_mean(tmp_path):
+    for offset in range(0, 60, 10):
+        rack = Rack(tmp_path / str(offset))
+        rack.play([1590] * (130 + offset), budget=1700)
+        rack.play([3000] * 20, budget=9000)
+        rack.play([0] * 200, budget=9000)
+
+        record = (await rack.highest())["budget"]
+        rack.recorder.close()
+
+        assert record["maximum"]["draw_watts"] == round((40 * 1590 + 20 * 3000) / 60)
+        assert record["maximum"]["bound_watts"] == 9000
