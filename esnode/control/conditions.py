@@ -121,10 +121,13 @@ class ConditionMonitor:
         now = int(unix_seconds())
         names = gpu_names(self.work.snapshot) if self.work.snapshot else {}
         current = {}
+        newly_ignored = []
         try:
             for condition in chain(reported, self._triggers()):
                 new = ignored.applied_to(with_gpu_named(condition, names))
                 key = new.kind, new.subject
+                if new.kind != condition.kind and (condition.kind, condition.subject) in since:
+                    newly_ignored.append(with_gpu_named(condition, names))
                 first = since.get(key, new.since_unix_seconds or now)
                 current[key] = replace(new, since_unix_seconds=first)
         finally:
@@ -140,6 +143,7 @@ class ConditionMonitor:
                 }
             self.conditions = tuple(sorted(current.values(), key=_importance))
         self._announce_changes()  # not after a failure, which would look like a recovery
+        self._announce_ignored(newly_ignored)
         self._announce_faults(ignored)
         self._announce_recoveries()
 
@@ -149,6 +153,14 @@ class ConditionMonitor:
             self.emit_hardware("heat", EventMessage(text, EventCode.GPU_RECOVERED))
         for text in self._recoveries.returned(gpus):
             self.emit_hardware("gpu", EventMessage(text, EventCode.GPU_RECOVERED))
+
+    def _announce_ignored(self, conditions: Iterable[Condition]) -> None:
+        """Say that conditions are now ignored, unless `_announce_faults` will say so."""
+        for condition in conditions:
+            if (condition.kind, condition.subject) not in self._announced_faults:
+                fault = condition.text.partition(";")[0]  # without the remedy
+                message = EventMessage(f"Now ignored: {fault}", EventCode.FAULT_ENDED)
+                self.emit_hardware(KIND_TRAITS[condition.kind].event_kind or "alarm", message)
 
     def _announce_faults(self, ignored: IgnoredConditions) -> None:
         """Put the start and the end of hardware conditions on the timeline."""

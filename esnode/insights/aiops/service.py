@@ -9,6 +9,7 @@ import trio
 
 from cluster.base.structs import dataclass
 from cluster.node.member_state import state_of
+from cluster.status.conditions import ConditionKind
 from esnode.base.clock import unix_seconds
 from esnode.base.documents import Document
 from esnode.federation.cluster_peers import ClusterPeers
@@ -103,7 +104,7 @@ class AiopsService:
         assessments = engine.assessments
         ongoing = self._ongoing_count()
         incidents = engine.update(snapshot, self._context(snapshot))
-        self._announce(incidents, assessments)
+        self._announce(incidents, assessments, snapshot)
         if incidents or assessments != engine.assessments or ongoing != self._ongoing_count():
             self._changed.set()
 
@@ -200,7 +201,9 @@ class AiopsService:
             and state.temperature_max_celsius is not None
         }
 
-    def _announce(self, incidents: list[Incident], previous: list[Assessment]) -> None:
+    def _announce(
+        self, incidents: list[Incident], previous: list[Assessment], snapshot: Snapshot
+    ) -> None:
         """Add the new incidents and the changes of risk level to the cluster's events."""
         timeline = self._deps.timeline
         for incident in incidents:
@@ -216,4 +219,6 @@ class AiopsService:
             before = levels.get(gpu.gpu_id, "unknown")
             if before != gpu.level and "unknown" not in (before, gpu.level):
                 text = "; ".join([f"GPU {gpu.index} scores {gpu.risk_score}", *gpu.factors])
+                if snapshot.ignored.covers(ConditionKind.GPU_FAULT, gpu.gpu_id):
+                    text += "; its faults do not count, because ignore_conditions covers them"
                 timeline.add("risk", gpu.gpu_id, before=before, after=gpu.level, reason=text)
