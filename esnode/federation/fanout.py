@@ -20,6 +20,8 @@ ALL_SECONDS = 15.0
 CONCURRENT_REQUESTS_MAX = 16
 UNSUPPORTED = "needs an upgrade"
 """The error for a peer that is up and does not serve the request."""
+TIMED_OUT = "timed out"
+"""The failure's code for a peer that is up and has not answered in time."""
 _DECODE_ERRORS = (Malformed, msgspec.DecodeError, ValueError, ArithmeticError, RecursionError)
 
 
@@ -35,10 +37,10 @@ async def ask_peers(
     concurrency: int = CONCURRENT_REQUESTS_MAX,
 ) -> dict[NodeId, T | PeerRequestFailed]:
     """Return each peer's decoded reply or failure, in order. Peers that are down are not asked."""
-    not_asked = PeerRequestFailed("not queried before the timeout", code="timed out")
+    not_asked = PeerRequestFailed("not queried before the timeout", code=TIMED_OUT)
     down = PeerRequestFailed("the node is down or has left", code="down")
     timed_out = PeerRequestFailed(
-        f"no answer within {min(node_seconds, all_seconds):g} s", code="timed out"
+        f"no answer within {min(node_seconds, all_seconds):g} s", code=TIMED_OUT
     )
     # Each entry holds what to report if a deadline expires at that point.
     results: dict[NodeId, T | PeerRequestFailed] = {

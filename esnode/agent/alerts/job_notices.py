@@ -85,7 +85,9 @@ def _verb(job: Job) -> str:
 def _details(job: Job) -> str:
     text = ""
     started, ended = job.started_unix_seconds, job.shown_end_unix_seconds
-    if started and ended and ended >= started:
+    if job.total_run_seconds is not None:
+        text = f" after {duration(job.total_run_seconds)}"
+    elif started and ended and ended >= started:
         text = f" after {duration(job.limit_used_seconds + ended - started)}"
     if job.result is Result.SUCCEEDED:
         return text

@@ -12,6 +12,7 @@ from dataclasses import asdict, field
 from typing import Any
 
 from cluster.base.structs import dataclass
+from esnode.jobs.inventory.faulty_gpus import FaultyGpus, faulty_gpus_of
 from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.own_port import lacks_port
@@ -28,6 +29,8 @@ class JobUsage:
     energy_joules: float | None = None
     tokens: float | None = None
     gpu_use: GpuUseTotals | None = None
+    faulty_gpus: FaultyGpus | None = None
+    """As of the last snapshot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +61,7 @@ class UsageAccumulator:
     power_watts: float | None = None
     served: ServedModels | None = None
     gpu_use: GpuUseTotals | None = None
+    faulty_gpus: FaultyGpus | None = None
     sampled_at: dict[str, float] = field(default_factory=dict)
     """By GPU: the monotonic time up to which `gpu_use` covers it."""
 
@@ -134,6 +138,7 @@ class JobMeter:
             if usage is None:
                 continue
             own = [gpus[uuid] for uuid in job.gpus if uuid in gpus]
+            usage.faulty_gpus = faulty_gpus_of(snapshot, job.gpus)
             before = usage.joules or 0.0
             for gpu in own:
                 usage.take_energy(gpu, self._job_counts[gpu.uuid])
@@ -181,7 +186,12 @@ class JobMeter:
     def use_of(self, job: Job) -> JobUsage:
         """Return the current attempt's usage."""
         usage = self._usage.get(job.id, UsageAccumulator())
-        return JobUsage(energy_joules=usage.joules, tokens=usage.tokens, gpu_use=usage.gpu_use)
+        return JobUsage(
+            energy_joules=usage.joules,
+            tokens=usage.tokens,
+            gpu_use=usage.gpu_use,
+            faulty_gpus=usage.faulty_gpus,
+        )
 
     def served_by(self, job: Job) -> ServedModels | None:
         """Return the models that the job serves, if it reports any."""

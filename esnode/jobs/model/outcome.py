@@ -81,6 +81,8 @@ class AttemptEnd:
     energy_joules: float | None = None
     tokens: float | None = None
     gpu_use: GpuUseTotals | None = None
+    gpu_fault: str = ""
+    """Names the attempt's GPUs that were lost or faulty at its end."""
     checkpoint: CheckpointOutcome | None = None
     is_time_up: bool = False
     training: TrainingProgress | None = None
@@ -139,6 +141,8 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
     reason = _joined(_end_reason(job, end), loss)
     if has_oom_kill and not (end.is_oom_cause and job.stop is None):  # a stop has its own reason
         reason = _joined(reason, OOM_WARNING)
+    if result in (Result.FAILED, Result.INTERRUPTED):
+        reason = _joined(reason, end.gpu_fault)
     if result is Result.SUCCEEDED and end.has_unfinished_training:
         reason = _joined(reason, UNFINISHED_TRAINING)
     return Ended(

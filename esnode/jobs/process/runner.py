@@ -516,6 +516,7 @@ class JobRunner:
             energy_joules=usage.energy_joules,
             tokens=usage.tokens,
             gpu_use=usage.gpu_use,
+            gpu_fault=usage.faulty_gpus.ended_text if usage.faulty_gpus else "",
             has_saved=self._has_saved,
             has_ever_saved=status is not None and status.has_ever_saved,
         )

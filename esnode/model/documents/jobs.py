@@ -239,7 +239,9 @@ class ListedJobRow(_JobFields):
     last_state: NotRequired[str]
     """Of a job in the state `held`: its state when its node last reported it, if that is known."""
     attempt: NotRequired[int]
-    """The number of starts on all nodes. It and `run_seconds` appear from the second start."""
+    """The number of starts on all nodes. It appears from the second start."""
+    shared_gpu_memory_bytes: NotRequired[int]
+    """The GPU memory that a shared job has declared."""
     backup: NotRequired[HeldJobBackup]
     """Only for a job in the state `held`."""
     is_demand_assumed: NotRequired[bool]
@@ -275,6 +277,8 @@ class JobListSource(TypedDict):
     name: str
     trouble: str
     held_count: NotRequired[int]
+    is_slow: NotRequired[bool]
+    """The node is up, but has not answered in time. Its jobs need no recovery."""
     more_count: int | None
 
 

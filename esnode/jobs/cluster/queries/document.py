@@ -211,6 +211,7 @@ def describe_cluster_jobs(found: ClusterJobs) -> ClusterJobList:
                 "name": node_jobs.node.name,
                 "trouble": node_jobs.error,
                 "held_count": listed[node_jobs.node.node_id] if node_jobs.error else 0,
+                "is_slow": node_jobs.is_slow,
                 "more_count": None if node_jobs.error else node_jobs.more_count,
             }
             for node_jobs in listing.nodes

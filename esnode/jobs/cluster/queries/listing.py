@@ -12,9 +12,8 @@ from cluster.base.structs import dataclass, replace
 from cluster.migration.messages import printable
 from cluster.status.work import GpuCounts, WorkDigest
 from esnode.base.text import counted
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, TIMED_OUT, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
-from esnode.jobs.cluster.queries.gpu_faults import gpu_fault_text
 from esnode.jobs.cluster.queries.job_speed import estimate_speed
 from esnode.jobs.cluster.queries.listing_wire import (
     ListedJob,
@@ -31,6 +30,7 @@ from esnode.jobs.cluster.queries.work_digest import (
 )
 from esnode.jobs.cluster.recovery.backups import JobBackup
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
+from esnode.jobs.inventory.faulty_gpus import faulty_gpus_of
 from esnode.jobs.inventory.holders import allocation_source
 from esnode.jobs.inventory.workloads import OWN, Workload
 from esnode.jobs.manager import WorkloadManager
@@ -71,6 +71,8 @@ class NodeJobs:
     """Jobs omitted because of the size limit."""
     error: str = ""
     """Why the listing failed; empty on success. `jobs` then come from other nodes' backups."""
+    is_slow: bool = False
+    """Gossip says that the node is up, but it has not answered in time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,6 +118,8 @@ class JobLister:
     _querying: trio.Lock = field(default_factory=trio.Lock)
     _cache: dict[tuple[bool, str, str], tuple[float, ClusterJobs]] = field(default_factory=dict)
     """Expiry time and cached result, by `is_all`, rack and job ID."""
+    _seen_running: dict[NodeId, frozenset[str]] = field(default_factory=dict)
+    """The jobs that ran when each peer last answered. A backup can be older than a job's start."""
 
     def attach_scheduler(
         self, jobs: Callable[[bool], list[ListedJob]], answering: Callable[[], str] = lambda: ""
@@ -178,8 +182,8 @@ class JobLister:
         """Add the draw of a running job's GPUs, and the speed of the slowest."""
         if not row.gpu_uuids or self.work.snapshot is None:
             return row
-        if fault := gpu_fault_text(self.work.snapshot, row.gpu_uuids):
-            return replace(row, limited_by=GPU_FAULT, why=fault)
+        if fault := faulty_gpus_of(self.work.snapshot, row.gpu_uuids):
+            return replace(row, limited_by=GPU_FAULT, why=fault.running_text)
         gpus = self.work.snapshot.gpus
         readings = [gpu.reading for gpu in gpus if gpu.uuid in row.gpu_uuids and gpu.reading]
         if len(readings) < len(row.gpu_uuids):
@@ -284,9 +288,14 @@ class JobLister:
         )
         for peer in others:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
-                jobs_by_node[peer.node_id] = NodeJobs(node=peer, error=str(result))
+                jobs_by_node[peer.node_id] = NodeJobs(
+                    node=peer, error=str(result), is_slow=result.code == TIMED_OUT
+                )
             else:
                 peer_jobs, omitted_count = result
+                if not job_id:
+                    running = (job.job for job in peer_jobs if job.phase in LIVE_PHASES)
+                    self._seen_running[peer.node_id] = frozenset(running)
                 jobs_by_node[peer.node_id] = NodeJobs(
                     node=peer, jobs=tuple(peer_jobs), more_count=omitted_count
                 )
@@ -315,7 +324,12 @@ class JobLister:
                 row = (
                     _cancelled_job(held)
                     if held.is_cancelled
-                    else held_job(held, is_removed=node.error == _REMOVED)
+                    else held_job(
+                        held,
+                        is_removed=node.error == _REMOVED,
+                        is_slow=node.is_slow,
+                        was_running=held.backup.job in self._seen_running.get(node_id, ()),
+                    )
                 )
                 jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, row))
 
@@ -400,12 +414,21 @@ def _cancelled_job(held: HeldBackup) -> ListedJob:
     )
 
 
-def held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
-    """Return the row of a job whose node is down, and of which only a backup is known."""
+def held_job(
+    held: HeldBackup, *, is_removed: bool = False, is_slow: bool = False, was_running: bool = False
+) -> ListedJob:
+    """Return the row of a job whose node does not answer, and of which only a backup is known.
+
+    `is_slow` means that the node is up, and `was_running` that its last listing showed the job so.
+    """
     backup = held.backup
     is_unprotected = not held.has_spec or bool(held.refusal)
     advice = _held_advice(held, is_unprotected=is_unprotected, is_removed=is_removed)
+    if is_slow:
+        advice = "its node is up, but has not answered in time; try again"
     last_state = _last_state(backup)
+    if was_running and last_state == JobState.QUEUED:
+        last_state = JobState.RUNNING.value
     reason = backup.stopped_reason
     story = f"{last_state} ({reason})" if reason not in ("", last_state) else last_state
     return ListedJob(

@@ -19,8 +19,10 @@ each other. The positions are:
 - 38: `has_oom_kill`.
 - 39-40: the mean utilization and the peak memory.
 - 41-42: the number of attempts, and their total run time.
+- 43: the GPU memory that a shared job has declared.
 """
 
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
@@ -124,7 +126,9 @@ class ListedJob:
     attempt: int | None = None
     """The number of starts on all nodes; None before the second start."""
     run_seconds: int | None = None
-    """The total run time of an ended job with several attempts."""
+    """The total run time of an ended job. Agents of 0.12.0 send it only after several attempts."""
+    shared_mebibytes: int | None = None
+    """The GPU memory that a shared job has declared."""
 
 
 def select(
@@ -180,8 +184,9 @@ def listed(view: JobView) -> ListedJob:
     gpu_use = view.gpu_use if job.phase is Phase.ENDED else GpuUseTotals()
     ratio = gpu_use.utilization_ratio
     peak_bytes = gpu_use.peak_memory_bytes
+    shared_bytes = spec.gpu_memory_bytes if spec and job.shares_gpu else None
     attempt = job.history.attempts if job.history.attempts > 1 else None
-    run_seconds = job.total_run_seconds if attempt and job.phase is Phase.ENDED else None
+    run_seconds = job.total_run_seconds if job.phase is Phase.ENDED else None
     return ListedJob(
         job=job.id,
         epoch=job.epoch,
@@ -202,6 +207,9 @@ def listed(view: JobView) -> ListedJob:
         peak_gpu_mebibytes=None if peak_bytes is None else round(peak_bytes / _MEBIBYTE),
         attempt=attempt,
         run_seconds=None if run_seconds is None else min(round(run_seconds), _NUMBER_MAX - 1),
+        shared_mebibytes=None
+        if shared_bytes is None
+        else min(math.ceil(shared_bytes / _MEBIBYTE), _NUMBER_MAX - 1),
         training=view.training,
         time_left_seconds=view.time_left_seconds,
         gpu_uuids=job.gpus if job.is_live and not view.is_settling else (),
@@ -284,7 +292,10 @@ def describe_listed(one: ListedJob) -> ListedJobRow:
         row["last_state"] = job.last_state
     if job.attempt is not None:
         row["attempt"] = job.attempt
+    if job.attempt is not None or job.run_seconds is not None:
         row["run_seconds"] = job.run_seconds
+    if job.shared_mebibytes is not None:
+        row["shared_gpu_memory_bytes"] = job.shared_mebibytes * _MEBIBYTE
     if job.backup:
         row["backup"] = job.backup
     if job.has_oom_kill:
@@ -321,8 +332,10 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     row = _short_row(job)
     queue: tuple[int | None, ...] = (job.queue_position, job.expected_start_unix_seconds)
     gpu_use = (job.mean_gpu_percent, job.peak_gpu_mebibytes)
-    if job.attempt is not None:
-        attempts = (job.attempt, job.run_seconds)
+    attempts: tuple[int | None, ...] = (job.attempt, job.run_seconds)
+    if job.shared_mebibytes is not None:
+        attempts = (*attempts, job.shared_mebibytes)
+    if any(value is not None for value in attempts):
         queue = (*queue, job.time_left_seconds, job.has_oom_kill, *gpu_use, *attempts)
     elif gpu_use != (None, None):
         queue = (*queue, job.time_left_seconds, job.has_oom_kill, *gpu_use)
@@ -442,7 +455,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
             position, expected_start, time_left, *last = (*row[_QUEUE_FIELD:], None, None, None)
             gpu_percent, gpu_mebibytes, *_ = (*last[1:], None, None)
-            attempt, run_seconds, *_ = (*last[3:], None, None)
+            attempt, run_seconds, shared_mebibytes, *_ = (*last[3:], None, None, None)
             return ListedJob(
                 job=read_id(job),
                 epoch=read_epoch(epoch),
@@ -474,6 +487,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 peak_gpu_mebibytes=_read_number(gpu_mebibytes),
                 attempt=_read_number(attempt),
                 run_seconds=_read_number(run_seconds),
+                shared_mebibytes=_read_number(shared_mebibytes),
                 expected_start_unix_seconds=_read_number(expected_start, _UNIX_SECONDS_MAX),
             )
         case _:

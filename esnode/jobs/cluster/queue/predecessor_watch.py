@@ -40,6 +40,8 @@ _POLL_SECONDS = 1.0
 _REQUESTS_PER_SECOND_MAX = 8
 _LOST_SECONDS = 60.0
 """A job that moves, is being recovered, or whose agent is starting, is briefly on no node."""
+_OTHERS_NAMED_MAX = 4
+"""More names would not fit into the reason that peers receive."""
 _RESUME_SECONDS = 10.0
 """A resumed job does not fail again this soon, so a pipeline can be resumed in any order."""
 
@@ -205,16 +207,26 @@ class PredecessorWatch:
         unfinished = (other for other in predecessors if self._outcome(other) is Outcome.OPEN)
         return self._obstacle(job) or next(unfinished, predecessors[0])
 
-    def _describe(self, job_id: str) -> str:
+    def _label(self, job_id: str) -> str:
         known = self._known.get(job_id) or _Predecessor()
         name = known.name or self._name_at_hand(job_id)
-        label = f"{name} ({job_id})" if name else f"job {job_id}"
+        return f"{name} ({job_id})" if name else f"job {job_id}"
+
+    def _describe(self, job_id: str) -> str:
+        known = self._known.get(job_id) or _Predecessor()
+        label = self._label(job_id)
         return f"{label}, which {known.finding.text}" if known.finding else label
 
     def _reason(self, job: Job) -> str:
-        count = len(predecessors_of(job.spec))
-        among = "" if count == 1 else f"{count} jobs, such as "
-        return f"waits for {among}{self._describe(self._shown_predecessor(job))}"
+        predecessors = predecessors_of(job.spec)
+        first = self._shown_predecessor(job)
+        if len(predecessors) == 1:
+            return f"waits for {self._describe(first)}"
+        others = [other for other in predecessors if other != first][:_OTHERS_NAMED_MAX]
+        return (
+            f"waits for {len(predecessors)} jobs, such as {self._describe(first)}; "
+            f"also for {', '.join(map(self._label, others))}"
+        )
 
     def _record_for(self, job: Job) -> AnyRecord | None:
         """Return the record that fails a queued job or stores new outcomes; None if neither."""
