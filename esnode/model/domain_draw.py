@@ -7,8 +7,9 @@ throttling has its own sum, because it may act only on load that is proven.
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from esnode.model.documents.cluster import DomainSummary, SiteRow
 from esnode.model.documents.draw import DomainDraw, DrawSource
-from esnode.model.documents.verdict import RackVerdict
+from esnode.model.documents.verdict import RackVerdict, VerdictPower
 
 METERED: Final = "rack meter"
 """The source of a draw that the domain's own meter has measured."""
@@ -70,6 +71,23 @@ def add_loads(
         "headroom_watts": None if watts is None else bound_watts - watts,
         "is_headroom_upper_bound": not is_complete or (has_meter and metered_watts is None),
     }
+
+
+def bound_in_force(budget_watts: int, limit_watts: int | None) -> int:
+    """Return what bounds a domain's mean draw now: its budget, or a lower limit or fallback."""
+    return budget_watts if limit_watts is None else min(budget_watts, limit_watts)
+
+
+def bound_of(totals: VerdictPower | DomainSummary | SiteRow) -> int | None:
+    """Return the bound in force on a rack or another domain; None without a budget."""
+    budget_watts = totals["budget_watts"]
+    return None if budget_watts is None else bound_in_force(budget_watts, totals["limit_watts"])
+
+
+def used_ratio(totals: VerdictPower | DomainSummary | SiteRow) -> float | None:
+    """Return the draw as a part of the bound in force; None if either is unknown."""
+    draw_watts, bound_watts = totals["draw_watts"], bound_of(totals)
+    return draw_watts / bound_watts if draw_watts is not None and bound_watts else None
 
 
 def complete_watts(draw: DomainDraw) -> int | None:

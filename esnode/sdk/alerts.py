@@ -24,6 +24,7 @@ from esnode.model.documents.cluster import Alert, ClusterStatus, MemberStatus
 from esnode.model.readings.ignoring.kinds import can_ignore
 from esnode.model.releases import is_unsupported
 from esnode.power.report.shadow import OBSERVING_FLAG
+from esnode.power.wiring.ids import racks_of_domains
 
 _SEVERITIES = ("critical", "warning", "info")
 _THREADS = 16
@@ -251,6 +252,7 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
     racks = {node["name"]: node["rack"] for node in status["nodes"]}
     now = datetime.fromisoformat(status["generated_at"]).timestamp()
     alerts = [alert for node in status["nodes"] for alert in _node_alerts(node, now)]
+    loading_racks = domain_racks(status)
     listed = from_conditions | {alert["code"] for alert in alerts}
     for warning in status["warnings"]:
         code = warning["code"]
@@ -263,6 +265,8 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
             text = warning["text"]
             age = warning["since_seconds"]
             alerts.append(make_alert(severity, code, node, rack, "", text, age))
+            if code.startswith("domain-"):
+                alerts[-1] |= {"domain": subject, "racks": loading_racks.get(subject, [])}
     alerts.sort(key=importance)
     unique: dict[object, Alert] = {}
     for alert in alerts:
@@ -273,6 +277,12 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
         key = alert["code"], alert["node"], alert["rack"], alert["subject"]
         unique.setdefault(key if is_once else (*key, alert["message"]), alert)
     return _without_implied(list(unique.values()))
+
+
+def domain_racks(status: ClusterStatus) -> dict[str, list[str]]:
+    """Return the racks that load each row, feed and circuit."""
+    named = {domain["id"]: domain["racks"] for domain in status.get("domains", ())}
+    return racks_of_domains(named, (rack["id"] for rack in status["racks"]))
 
 
 def standalone_alerts(

@@ -330,13 +330,17 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
 
     total = document["cluster"]["power"]["total_draw_watts"]
     draw = total["value"]
+    limit_watts = document["cluster"].get("limit_watts")
     reporting = partial_count(total)
     draw_text = quantity(total, lambda value: long_watts(value, style.units))
     parts = [f"at least {draw_text}" if reporting else draw_text]
     if is_known("budget_watts"):
         budget = whole_figure(power.get("budget_watts"))
-        percent_of_budget = f" ({percent(draw / budget)}%)" if draw is not None and budget else ""
-        parts[0] += f" of {formatted('budget_watts')} budget{percent_of_budget}"
+        parts[0] += f" of {formatted('budget_watts')} budget"
+        if limit_watts:  # the share of the budget would suggest room that the cluster does not have
+            parts.append(f"limited to {long_watts(limit_watts, style.units)}")
+        elif draw is not None and budget:
+            parts[0] += f" ({percent(draw / budget)}%)"
         if draw is not None and budget and draw > budget:
             parts[0] = style.paint(parts[0], "critical")
     elif budgeted := _budgeted_racks(document, style):
@@ -350,7 +354,9 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
         if any(find(rack, "verdict", "peak_watts") for rack in document["racks"]):
             parts[-1] += " (racks have peaks)"
     # What is left of the budgets says nothing while a limit or fallback applies.
-    is_limited = any(find(rack, "verdict", "limit_watts") for rack in document["racks"])
+    is_limited = limit_watts or any(
+        find(rack, "verdict", "limit_watts") for rack in document["racks"]
+    )
     if is_known("usable_watts") and is_known("budget_watts"):
         reserved = f", {formatted('reserved_watts')} reserved" if is_known("reserved_watts") else ""
         prefix = usable_prefix(*(rack.get("verdict") for rack in document["racks"]))

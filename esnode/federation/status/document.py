@@ -32,6 +32,7 @@ from esnode.base.steps import Steps, at_once, mapped
 from esnode.base.times import utc_text
 from esnode.federation.status.domains import (
     binding_budget_watts,
+    cluster_limit_watts,
     divided_summaries,
     domain_summary,
     usable_watts,
@@ -242,6 +243,8 @@ def cluster_steps(
         document["summarized_racks"] = sorted(snapshot.unread_racks)
     if divided or upper_domains:
         document["domains"] = [*divided, *upper_domains]
+    if limit_watts := cluster_limit_watts(document):
+        document["cluster"]["limit_watts"] = limit_watts
     if views is not None:
         names = {row.node_id: row.name for row in rows}
         document["views"] = [_describe_remote_view(view, names) for view in views]

@@ -9,9 +9,11 @@ from math import inf
 
 from cluster.power.declarations import Declaration, leaves_of
 from cluster.power.domain_ids import domain_argument
+from cluster.power.feeds import FALLBACK_ID
 from cluster.power.units import PowerDomainId
-from esnode.model.documents.cluster import DomainSummary
+from esnode.model.documents.cluster import ClusterStatus, DomainSummary
 from esnode.model.documents.power import DomainStatus
+from esnode.model.domain_draw import bound_in_force, bound_of
 from esnode.model.totals import sum_if_complete
 from esnode.power.report.verdict import domain_problem
 
@@ -32,6 +34,7 @@ def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> D
         "budget_watts": domain["budget_watts"],
         "peak_watts": domain["peak_watts"],
         "limit_watts": limit["watts"] if limit else None,
+        "is_fallback": limit is not None and limit["id"] == FALLBACK_ID,
         "draw_watts": draw["watts"],
         "is_draw_complete": draw["is_complete"],
         "is_draw_estimated": draw["is_estimated"],
@@ -96,6 +99,22 @@ def usable_watts(rack: str, own_watts: int | None, domains: Sequence[DomainStatu
     ]
     known = [watts for watts in parts if watts is not None]
     return min(known) if len(known) == len(parts) else None
+
+
+def cluster_limit_watts(cluster: ClusterStatus) -> int | None:
+    """Return what the cluster may draw, if limits or fallbacks leave less than its budgets do."""
+    verdicts = {rack["id"]: rack["verdict"] for rack in cluster["racks"]}
+    domains = [domain for domain in cluster.get("domains", ()) if not domain.get("parts")]
+    if not any(totals["limit_watts"] for totals in (*verdicts.values(), *domains)):
+        return None
+    racks = {rack: bound_of(verdict) for rack, verdict in verdicts.items()}
+    limited: list[DomainSummary] = [
+        {**domain, "budget_watts": bound_in_force(domain["budget_watts"], domain["limit_watts"])}
+        for domain in domains
+    ]
+    watts = binding_budget_watts(racks, limited) or sum_if_complete(list(racks.values()))
+    budget_watts = cluster["cluster"]["power"]["budget_watts"]["value"]
+    return round(watts) if watts and budget_watts and watts < budget_watts else None
 
 
 def binding_budget_watts(

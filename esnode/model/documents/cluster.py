@@ -149,6 +149,8 @@ class ClusterSummary(GroupTotals):
     view: MembershipView
     versions: dict[str, int]
     freezes: NotRequired[list[FreezeStatus]]
+    limit_watts: NotRequired[int]
+    """What the cluster may draw while temporary limits or fallbacks leave less than its budget."""
 
 
 class ClusterWarning(TypedDict):
@@ -178,6 +180,10 @@ class Alert(TypedDict):
     """The line of the node's esnode.toml that ignores the alert, if it can be ignored."""
     can_be_ignored: NotRequired[bool]
     """Also set if only gossip was read, which has no room for that line."""
+    domain: NotRequired[str]
+    """The row, feed or circuit that the alert is about. `node` then has the same value."""
+    racks: NotRequired[list[str]]
+    """The racks that load that domain."""
 
 
 class _DomainTotals(TypedDict):
@@ -185,6 +191,8 @@ class _DomainTotals(TypedDict):
     racks: list[str]
     peak_watts: int | None
     limit_watts: int | None
+    is_fallback: NotRequired[bool]
+    """Whether that limit is the fallback."""
     draw_watts: int | None
     is_draw_complete: bool
     is_draw_estimated: NotRequired[bool]

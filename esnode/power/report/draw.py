@@ -7,7 +7,7 @@ from cluster.power.domain_ids import domain_argument, is_rack_domain
 from cluster.power.ledger.commands import Slot
 from cluster.power.ledger.domain_config import DomainConfig
 from esnode.model.documents.draw import DomainDraw
-from esnode.model.domain_draw import Load, add_loads
+from esnode.model.domain_draw import Load, add_loads, bound_in_force
 from esnode.power.measure.external_meters.rack_total import RackTotal
 from esnode.power.report.fixed_racks import FixedRack
 from esnode.power.report.status import PeerPowerReport
@@ -36,11 +36,10 @@ def domain_draw(
     domain's own meters, valid or not.
     """
     loads = list(_loads(config, reports, fixed_racks))
-    bound_watts = config.budget_watts if limit_watts is None else limit_watts
     return add_loads(
         loads,
         metered_watts,
-        bound_watts,
+        bound_in_force(config.budget_watts, limit_watts),
         has_meter=meter is not None,
         proven_watts=meter.lower_bound_watts if meter else None,
     )

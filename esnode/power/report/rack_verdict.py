@@ -26,7 +26,7 @@ from esnode.model.documents.verdict import (
     VerdictPower,
     VerdictWork,
 )
-from esnode.model.domain_draw import exceeded_bound
+from esnode.model.domain_draw import bound_of, exceeded_bound
 from esnode.power.report.cause import cause_in
 from esnode.power.report.verdict import bound_problem, unmet_faults
 from esnode.power.unmet.kinds import TRAITS, weakens_protection
@@ -177,7 +177,7 @@ def verdict_of_summary(
     if not live_count or verdict["protection"] == "unknown":
         verdict["draw_watts"] = None  # the last summary would look current
         verdict["is_draw_complete"] = False
-    bound_watts = verdict["limit_watts"] or verdict["budget_watts"]
+    bound_watts = bound_of(verdict)
     if bound_watts is not None and verdict["draw_watts"] is not None:
         verdict["headroom_watts"] = bound_watts - verdict["draw_watts"]
     return _with_work(verdict, work)

@@ -5,7 +5,7 @@ Commands that only display import this module, so it must not import the ledger.
 
 import hashlib
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 _RACK_CHARACTERS_MAX = 16
@@ -54,6 +54,20 @@ def busway_tag_in(domain_id: str) -> str:
 def is_circuit_domain(domain_id: str) -> bool:
     """Whether a domain follows from a wiring, and so has no table in the site file."""
     return bool(rack_tag_in(domain_id) or busway_tag_in(domain_id))
+
+
+def racks_of_domains(
+    racks_by_domain: Mapping[str, Sequence[str]], racks: Iterable[str]
+) -> dict[str, list[str]]:
+    """Complete the racks that load each domain. A circuit names its rack or busway only by ID."""
+    by_rack_tag = {rack_tag(rack): [rack] for rack in racks}
+    by_busway_tag = {busway_tag(key): own for key, own in racks_by_domain.items() if own}
+    return {
+        key: list(
+            own or by_rack_tag.get(rack_tag_in(key)) or by_busway_tag.get(busway_tag_in(key), ())
+        )
+        for key, own in racks_by_domain.items()
+    }
 
 
 def newest_domain_id(text: str, domain_ids: Iterable[str]) -> str:

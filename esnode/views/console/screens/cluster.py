@@ -160,6 +160,8 @@ def _summary(cluster: ClusterSummary, *, is_over: bool) -> Facts:
     budget = quantity(cluster["power"]["budget_watts"], long_watts)
     scale = watts_of(cluster, "budget")
     text = f"{draw} of {budget}" if scale else f"{draw}, no cluster-wide budget"
+    if limit_watts := cluster.get("limit_watts"):
+        text += f", limited to {long_watts(limit_watts)}"
     has_problems = any(
         amount for state, amount in cluster["nodes"].items() if level_of(state) in MARKS
     )
