@@ -1,7 +1,10 @@
 """A draw and its headroom as text, with the same marks in every view."""
 
 from esnode.base.text import UNKNOWN
+from esnode.model.documents.cluster import DomainSummary
 from esnode.model.documents.draw import DomainDraw
+from esnode.model.documents.verdict import RackVerdict
+from esnode.model.domain_draw import bound_of
 from esnode.views.text.cluster_text import Units, find, long_watts
 
 
@@ -18,6 +21,15 @@ def domain_draw_text(draw: DomainDraw, units: Units = Units.AUTO) -> str:
     return marked_draw(
         draw["watts"], units, is_complete=draw["is_complete"], is_estimated=draw["is_estimated"]
     )
+
+
+def of_bound_text(totals: RackVerdict | DomainSummary) -> str:
+    """Name the bound in force, as in ``of 7.00 kW limit``; empty without a budget."""
+    if (bound_watts := bound_of(totals)) is None:
+        return ""
+    if bound_watts == totals["budget_watts"]:
+        return f"of {long_watts(bound_watts)}"
+    return f"of {long_watts(bound_watts)} {'fallback' if totals.get('is_fallback') else 'limit'}"
 
 
 def headroom_text(draw: DomainDraw, units: Units = Units.AUTO) -> str:

@@ -1,7 +1,7 @@
 """Says which GPUs are free, and why the other idle ones are not."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from cluster.status.conditions import ConditionKind
 from esnode.base.inputs.ranges import range_list
@@ -36,15 +36,24 @@ def ignored_text(gpu: GpuRow) -> str:
     return f"ignored: {', '.join(kinds)}" if kinds else ""
 
 
-def health_text(node: MemberStatus, *, is_silent: bool = False) -> str:
-    """Count a node's healthy GPUs. Its own count includes hot GPUs, because they still work."""
+def hot_gpus(node: MemberStatus | None, gpus: Iterable[GpuRow] = ()) -> set[str]:
+    """Return the UUIDs of a node's GPUs that overheat, but have no fault.
+
+    The rows of its GPUs also show heat that is too new for a condition, or that is ignored.
+    """
 
     def subjects(*kinds: str) -> set[str]:
-        conditions = node.get("conditions") or ()
+        conditions = (node.get("conditions") if node else None) or ()
         return {condition["subject"] for condition in conditions if condition["kind"] in kinds}
 
     hot = subjects(ConditionKind.OVERHEATING, ConditionKind.THERMAL_SLOWDOWN)
-    hot_count = len(hot - subjects(ConditionKind.GPU_FAULT))
+    hot |= {gpu["uuid"] for gpu in gpus if gpu.get("thermal_level") in ("hot", "critical")}
+    return hot - subjects(ConditionKind.GPU_FAULT)
+
+
+def health_text(node: MemberStatus, gpus: Iterable[GpuRow] = (), *, is_silent: bool = False) -> str:
+    """Count a node's healthy GPUs. Its own count includes hot GPUs, because they still work."""
+    hot_count = len(hot_gpus(node, gpus))
     healthy = node["gpus"]["healthy"]
     healthy = None if healthy is None else max(0, healthy - hot_count)
     verb = "were" if is_silent else "are"

@@ -140,17 +140,18 @@ def time_labels(
         start = 5 if seconds > _DAY_SECONDS else 11
         end = 16 if tick >= 60 else 19
         part = slice(start, end)
-    offset = datetime.fromtimestamp(first, zone).utcoffset() or timedelta()
-    shift = int(offset.total_seconds())
+
+    def offset_seconds(time: float) -> int:
+        return int((datetime.fromtimestamp(time, zone).utcoffset() or timedelta()).total_seconds())
+
+    shift = offset_seconds(first)
     ticks = range(math.ceil((first + shift) / tick) * tick - shift, int(first + seconds) + 1, tick)
-    # Summer time moves a later tick by an hour, which must not put it on the day before.
-    slack = 3600 if tick == days else 0
+    # After a change of summer time, ticks that are over an hour apart stay at round local times.
+    times = (time + shift - offset_seconds(time) if tick > 3600 else time for time in ticks)
     return [
-        {
-            "value": time,
-            "label": f"{datetime.fromtimestamp(time + slack, zone):%Y-%m-%d %H:%M:%S}"[part],
-        }
-        for time in ticks
+        {"value": time, "label": f"{datetime.fromtimestamp(time, zone):%Y-%m-%d %H:%M:%S}"[part]}
+        for time in times
+        if time <= first + seconds
     ]
 
 

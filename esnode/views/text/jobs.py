@@ -11,7 +11,9 @@ from collections.abc import Iterator, Sequence
 from cluster.base.structs import replace
 from esnode.base.text import duration
 from esnode.model.documents.jobs import AnyJob, JobListSource, JobSummary, ListedJobRow
-from esnode.model.job_states import LIVE_JOB_STATES, JobState
+from esnode.model.hidden_names import HIDDEN
+from esnode.model.job_states import LIVE_JOB_STATES, UNSUCCESSFUL_JOB_STATES, JobState, Phase
+from esnode.model.uncoded_text import is_time_limit_reason
 from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.columns import ALWAYS, Column
@@ -38,6 +40,30 @@ def job_state(job: AnyJob) -> str:
 def last_known_state(job: AnyJob) -> str:
     """Return `job_state`, or the state that a job had before its node became unreachable."""
     return str(job.get("last_state") or job_state(job))
+
+
+def has_ended(job: AnyJob) -> bool:
+    """Whether a job has ended, as far as is known. A resumed job can still have an `ended_at`."""
+    return job.get("phase") == Phase.ENDED or job.get("last_state") in UNSUCCESSFUL_JOB_STATES
+
+
+def is_waiting(job: AnyJob) -> bool:
+    """Whether a job is queued, as far as is known."""
+    return last_known_state(job) == JobState.QUEUED
+
+
+def has_failed(job: ListedJobRow) -> bool:
+    """Whether a job ended before its work was done, and not at a user's request."""
+    if last_known_state(job) in (JobState.FAILED, JobState.INTERRUPTED):
+        return True
+    return last_known_state(job) == JobState.STOPPED and is_time_limit_reason(job["why"])
+
+
+def job_title(job: AnyJob) -> str:
+    """Return a job's name, or else its ID if the name is empty or hidden."""
+    if job["name"] and job["name"] != HIDDEN:
+        return job["name"]
+    return job["id"] if job.get("scheduler") else job["id"][-SHORT:]
 
 
 def format_state(job: JobSummary, template: str) -> str:
@@ -132,8 +158,9 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
             name += f" ({(node['node'] or '')[:SHORT]})"
         if node.get("held_count"):
             yield f"jobs of {name} are listed from their backups: {node['trouble']}"
-            yield stuck_jobs_text(node["name"])
+            if not node.get("is_slow"):
+                yield stuck_jobs_text(node["name"])
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
         elif more := node["more_count"]:
-            yield f"{node['name']} has {more} more: run `esnode jobs --local` on that node"
+            yield f"node {name} has {more} more: run `esnode jobs --local` on that node"

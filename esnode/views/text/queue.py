@@ -2,14 +2,14 @@
 
 import math
 import re
-from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from esnode.base.clock import unix_seconds
 from esnode.base.text import duration
 from esnode.model.documents.jobs import AnyJob, JobDocument
+from esnode.model.hidden_names import HIDDEN
 from esnode.model.job_states import JobState, Phase
 from esnode.views.text import fields
 from esnode.views.text.columns import ALWAYS, Column
@@ -40,27 +40,47 @@ def fold_sweeps(jobs: Sequence[_Job]) -> tuple[list[_Job], dict[str, int]]:
     """Keep the first job of each sweep; also return how many more each stands for, by job ID.
 
     A sweep is one user's jobs in the same state, whose names differ only in their numbers.
-    Running jobs keep their rows, because each has its own figures.
+    Running jobs keep their rows, because each has its own figures. Jobs that ended in different
+    ways, as with different exit codes, are different sweeps.
     """
-    sizes = Counter(map(_sweep_of, jobs))
+    sweeps: dict[object, list[_Job]] = {}
+    for job in jobs:
+        sweeps.setdefault(_sweep_of(job), []).append(job)
     shown = []
     more_counts = {}
     for job in jobs:
-        sweep = _sweep_of(job)
-        if sizes[sweep]:
+        key = _sweep_of(job)
+        sweep = sweeps[key]
+        if key is None or len(sweep) < _FOLDED_JOBS_MIN:
             shown.append(job)
-        if sweep is not None and sizes[sweep] >= _FOLDED_JOBS_MIN:
-            more_counts[job["id"]] = sizes.pop(sweep) - 1
+        elif job is sweep[0]:
+            shown.append(_standing_for(sweep))
+            more_counts[job["id"]] = len(sweep) - 1
     return shown, more_counts
+
+
+def _standing_for(sweep: Sequence[_Job]) -> _Job:
+    """Return a sweep's first job. Its reason says so if it is not that of all the others."""
+    first = sweep[0]
+    if all(_reason_of(job) == _reason_of(first) for job in sweep):
+        return first
+    return cast("_Job", {**first, "why": f"reasons differ; {first['name']}: {_reason_of(first)}"})
+
+
+def _reason_of(job: AnyJob) -> str:
+    return str(job.get("why", ""))
 
 
 def _sweep_of(job: AnyJob) -> tuple[object, ...] | None:
     if job.get("scheduler") or job.get("phase") not in (Phase.QUEUED, Phase.ENDED, JobState.HELD):
         return None
+    if job["name"] == HIDDEN:  # such jobs may belong to anyone
+        return None
     stem = _NUMBER.sub("0", job["name"])
     node = job.get("node") if job["state"] == JobState.HELD else None
     state = job["state"], job.get("last_state"), job.get("is_cancelled")
-    return job["user"], stem, state, job["gpu_count"], node
+    end = re.split("[:;]", _reason_of(job))[0] if job["phase"] == Phase.ENDED else None
+    return job["user"], stem, state, job["gpu_count"], node, end
 
 
 def start_unix_seconds(job: AnyJob) -> float | None:

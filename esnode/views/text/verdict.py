@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
 from esnode.base.text import counted, duration, percent
+from esnode.model.documents.cluster import DomainSummary
 from esnode.model.documents.verdict import RackVerdict, VerdictCause, VerdictJob
 from esnode.model.readings.clock_causes import HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Painter, Units, cell_text, long_watts, plain
@@ -25,6 +26,7 @@ _PROTECTIONS = {
     "unknown": ("unknown", "warning"),
 }
 """The words and the severity of each value of a verdict's `protection`."""
+_AFTER_COUNT = {"no budget": "without a budget", "shadow mode": "in shadow mode"}
 
 
 def protection_text(verdict: RackVerdict) -> str:
@@ -41,13 +43,13 @@ def protection_level(verdict: RackVerdict) -> str:
     return level
 
 
-def draw_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
+def draw_text(verdict: RackVerdict | DomainSummary, units: Units = Units.AUTO) -> str:
     """Format the draw, marked if it is estimated or partial."""
     return marked_draw(
         verdict["draw_watts"],
         units,
         is_complete=verdict["is_draw_complete"],
-        is_estimated=verdict["is_draw_estimated"],
+        is_estimated=verdict.get("is_draw_estimated", False),
     )
 
 
@@ -193,7 +195,10 @@ def protection_counts(verdicts: Iterable[RackVerdict], paint: Painter = plain) -
     """Count racks by their protection, the most severe first."""
     counts = Counter((protection_level(verdict), protection_text(verdict)) for verdict in verdicts)
     ordered = sorted(counts, key=lambda key: (LEVELS.index(key[0]), key[1]))
-    return ", ".join(paint(f"{counts[level, text]:,} {text}", level) for level, text in ordered)
+    return ", ".join(
+        paint(f"{counts[level, text]:,} {_AFTER_COUNT.get(text, text)}", level)
+        for level, text in ordered
+    )
 
 
 def worst_work(verdicts: Mapping[str, RackVerdict]) -> Iterator[tuple[str, str]]:

@@ -94,10 +94,15 @@ def time_chart(
             for tick in ticks
         ],
     )
-    for line in lines:
-        # No label reaches pygal: the page has its own legend.
-        chart.add("", list(stepped(line.points) if line.is_bound else line.points))
+    for points in drawn_points(lines):
+        chart.add("", list(points))  # no label reaches pygal: the page has its own legend
     return Chart(title, _inline_svg(chart, lines), legend, note)
+
+
+def drawn_points(lines: Sequence[Line]) -> list[Sequence[Point]]:
+    """Give all lines one shape. A sloped draw would cross a bound just before that steps up."""
+    has_bound = any(line.is_bound for line in lines)
+    return [stepped(line.points) if has_bound else line.points for line in lines]
 
 
 def _ticks(highest: float) -> list[float]:

@@ -12,11 +12,12 @@ from cluster.base.members import DEPARTED_STATES, RESPONDING_STATES, MemberState
 from esnode.base.text import UNKNOWN, duration, number, percent, size
 from esnode.model.documents.cluster import MemberStatus, RackStatus
 from esnode.model.documents.gpus import GpuRow
+from esnode.model.domain_draw import used_ratio
 from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, GpuUse
 from esnode.model.routes.jobs import CLUSTER_GPUS
 from esnode.views.text.cluster_text import find, long_watts
 from esnode.views.text.columns import Row
-from esnode.views.text.free_gpus import ignored_text, state_word
+from esnode.views.text.free_gpus import hot_gpus, ignored_text, state_word
 from esnode.views.web.address import link
 from esnode.views.web.scene import Scene
 
@@ -42,7 +43,7 @@ class Cell(NamedTuple):
     href: str
     title: str
     mark: str = ""
-    """``free``, ``closed``, ``capped``, ``unused`` or ``fault``."""
+    """``free``, ``closed``, ``capped``, ``unused``, ``hot`` or ``fault``."""
 
 
 class Group(NamedTuple):
@@ -120,21 +121,22 @@ def _gpu_groups(scene: Scene, nodes: Sequence[MemberStatus]) -> list[Group]:
         (max(gpu["power_watts"] or 0.0, gpu["cap_watts"] or 0.0) for gpu in scene.gpus), default=0.0
     )
     listing = scene.document_of("gpus", CLUSTER_GPUS)
-    states = {node["name"]: node["state"] for node in nodes}
+    members = {node["name"]: node for node in nodes}
     groups = []
     for name, gpus in by_node.items():
         note = "no GPUs"
         if listing is None or name in listing["unreachable"]:
-            state = states.get(name, "unknown")
+            state = members[name]["state"] if name in members else "unknown"
             note = "GPUs unknown" if state in RESPONDING_STATES else state
         elif name in listing.get("unidentified", {}):
             note = "no GPU answers"
-        cells = [_gpu_cell(gpu, scene.address.measure, scale) for gpu in gpus]
+        hot = hot_gpus(members.get(name), gpus)
+        cells = [_gpu_cell(gpu, scene.address.measure, scale, gpu["uuid"] in hot) for gpu in gpus]
         groups.append(Group(name, link(node=name), cells, "" if cells else note))
     return groups
 
 
-def _gpu_cell(gpu: GpuRow, measure: str, scale_watts: float) -> Cell:
+def _gpu_cell(gpu: GpuRow, measure: str, scale_watts: float, is_hot: bool) -> Cell:
     watts = gpu["power_watts"]
     celsius = gpu["temperature_celsius"]
     use = gpu["utilization_ratio"]
@@ -154,7 +156,10 @@ def _gpu_cell(gpu: GpuRow, measure: str, scale_watts: float) -> Cell:
     if ignored := ignored_text(gpu):
         mark = "fault"
         facts.append(ignored)
-    if gpu.get("unused_seconds") and mark != "fault":
+    if is_hot and mark != "fault":
+        mark = "hot"
+        facts.append("overheating")
+    if gpu.get("unused_seconds") and mark not in ("fault", "hot"):
         mark = "unused"
         facts.append(f"unused for {duration(gpu['unused_seconds'])}")
     return Cell(text, shade, link(node=gpu["node_name"]), ", ".join(facts), mark)
@@ -172,12 +177,12 @@ def _node_cell(node: MemberStatus, measure: str) -> Cell:
     is_faulty = (
         node["state"] == MemberState.FAILED or node["gpus"]["healthy"] != node["gpus"]["total"]
     )
-    return Cell(text, shade, link(node=node["name"]), node["name"], "fault" if is_faulty else "")
+    mark = "fault" if is_faulty else "hot" if hot_gpus(node) else ""
+    return Cell(text, shade, link(node=node["name"]), node["name"], mark)
 
 
 def _rack_cell(rack: RackStatus, measure: str) -> Cell:
-    bound = find(rack, "verdict", "limit_watts") or find(rack, "verdict", "budget_watts")
-    draw = _ratio(find(rack, "verdict", "draw_watts"), bound)
+    draw = used_ratio(rack["verdict"])
     use = _ratio(rack["gpus"]["busy"], rack["gpus"]["total"])
     celsius = find(rack, "temperature_max_celsius", "value")
     if rack["state"] == "dark":  # its last readings would look current

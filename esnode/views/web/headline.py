@@ -5,9 +5,10 @@ budget is enforced. The verdict also counts the jobs that power limits slow down
 jobs occupy without using them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from esnode.model.documents.cluster import DomainSummary
 from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text.cluster_text import long_watts
 from esnode.views.text.power_cause import absence_remedy, down_text
@@ -38,7 +39,10 @@ class Headline(NamedTuple):
     detail: str
 
 
-def rack_headline(verdicts: Mapping[str, RackVerdict]) -> Headline:
+def rack_headline(
+    verdicts: Mapping[str, RackVerdict],
+    domains_above: Callable[[str], Sequence[DomainSummary]] = lambda rack: (),
+) -> Headline:
     """Say in one sentence whether the racks are protected. The worst verdict decides."""
     protections = [verdict["protection"] for verdict in verdicts.values()]
     worst = next((protection for protection in _PROBLEMS if protection in protections), "enforced")
@@ -54,7 +58,7 @@ def rack_headline(verdicts: Mapping[str, RackVerdict]) -> Headline:
     else:
         subject = f"{len(worst_racks):,} of {len(verdicts):,} racks are"
     if len(verdicts) == 1:
-        detail = _meaning(worst_racks[0], first_worst_verdict)
+        detail = _meaning(worst_racks[0], first_worst_verdict, domains_above(worst_racks[0]))
     else:
         detail = f"{protection_counts(verdicts.values())}."
 
@@ -93,7 +97,7 @@ def _limits_text(verdicts: Mapping[str, RackVerdict]) -> str:
     return f", {len(limited):,} under {kind}"
 
 
-def _meaning(rack: str, verdict: RackVerdict) -> str:
+def _meaning(rack: str, verdict: RackVerdict, above: Sequence[DomainSummary]) -> str:
     reason = verdict["reason"] and f"{verdict['reason'][:1].upper()}{verdict['reason'][1:]}."
     match verdict["protection"]:
         case "enforced" if verdict["peak_watts"]:
@@ -105,9 +109,19 @@ def _meaning(rack: str, verdict: RackVerdict) -> str:
         case "shadow":
             return "The budget is not enforced. `esnode report` predicts what it would gain."
         case "no_budget":
-            return f"Nothing bounds its draw. Run `esnode power budget set {rack} WATTS`."
+            return f"{_shared_bounds_text(above)} Run `esnode power budget set {rack} WATTS`."
         case _:
             return reason
+
+
+def _shared_bounds_text(above: Sequence[DomainSummary]) -> str:
+    """Say what bounds a rack that has no budget of its own."""
+    if not (enforced := [domain["id"] for domain in above if domain["grade"] != "C"]):
+        return "No enforced budget bounds its draw."
+    return (
+        f"Only the budget of {' and '.join(enforced)} bounds its draw, so the rack's own breaker "
+        "is not protected."
+    )
 
 
 class Work(NamedTuple):

@@ -78,7 +78,7 @@ def findings(job: ClusterJob, fault: VerdictCause | None = None) -> Iterator[tup
             yield "warning", f"{percent(slowdown)}% slower: capped {cause}"
         else:
             yield "info", f"{percent(slowdown)}% slower: capped by {source}"
-    if job["why"]:
+    if job["why"] and job["why"] != job_state(job):  # such as "cancelled"
         # A job is "held" when its node is unreachable, and it is known only from a backup.
         level = "warning" if job["state"] == JobState.HELD else "info"
         yield level, job["why"]

@@ -71,7 +71,6 @@ def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts
 def describe(alerts: list[Alert]) -> AlertGroup:
     """Describe a group by its first alert, which the link leads to."""
     first = alerts[0]
-    href = link(node=first["node"]) if first["node"] else link(rack=first["rack"])
     advice = first["next_step"] or ""
     if others := [
         alert_place(alert) for alert in alerts if alert["next_step"] != first["next_step"]
@@ -80,11 +79,18 @@ def describe(alerts: list[Alert]) -> AlertGroup:
     return AlertGroup(
         severity=first["severity"],
         place=range_list(dict.fromkeys(map(alert_place, alerts)), _NAME_RUNS_MAX),
-        href=href,
+        href=_href(first),
         text=alert_text(first),
         next_step=advice.strip(),
         age_seconds=first["age_seconds"],
     )
+
+
+def _href(alert: Alert) -> str:
+    """Link to the page that shows an alert's subject."""
+    if "domain" in alert:
+        return link(rack=next(iter(alert["racks"]), None)) + "#bounds"
+    return link(node=alert["node"]) if alert["node"] else link(rack=alert["rack"])
 
 
 class Event(NamedTuple):

@@ -12,13 +12,14 @@ from markupsafe import Markup, escape
 from esnode.base.text import UNKNOWN, duration, number, percent_text, short_duration, size
 from esnode.model.documents.cluster import ClusterSummary
 from esnode.model.documents.jobs import ClusterJob
-from esnode.model.documents.verdict import RackVerdict
+from esnode.model.domain_draw import used_ratio
 from esnode.views.text import fields
 from esnode.views.text import verdict as _verdict
 from esnode.views.text.cluster_text import long_watts, partial_count, quantity
 from esnode.views.text.currents import amperes_text
+from esnode.views.text.draw import of_bound_text
 from esnode.views.text.free_gpus import counts_text, health_text, ignored_text, state_word
-from esnode.views.text.jobs import job_state
+from esnode.views.text.jobs import has_ended, is_waiting, job_state, job_title
 from esnode.views.text.power import usable_prefix
 from esnode.views.text.queue import start_unix_seconds
 from esnode.views.text.sentences import sentence
@@ -29,6 +30,8 @@ from esnode.views.web.address import link
 from esnode.views.web.bars import power_bar, share_text
 
 _COMMAND = re.compile("`([^`]+)`")
+_JOB_ID = re.compile(r"(?<![\w/-])[0-7][0-9a-hjkmnp-tv-z]{25}(?![\w/-])")
+"""A job's ID that is no part of a path or a name."""
 _STATE_LEVELS = {
     **dict.fromkeys(("alive", "healthy", "ok", "running", "succeeded", "enforcing", "free"), "ok"),
     **dict.fromkeys(
@@ -56,6 +59,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
     )
     environment.filters.update(
         prose=_prose,
+        domain_name=_domain_name,
         expected_start=start_unix_seconds,
         sentence=_sentence,
         level=lambda state: _STATE_LEVELS.get(state, "info"),
@@ -77,12 +81,18 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         gpu_model=fields.gpu_model,
         protection=_verdict.protection_text,
         protection_level=_verdict.protection_level,
-        of_bound=_of_bound,
+        of_bound=of_bound_text,
+        of_total_bound=_of_total_bound,
+        used_ratio=used_ratio,
         draw=_verdict.draw_text,
         usable_prefix=usable_prefix,
         slowdown_sentence=_verdict.slowdown_text,
         unused_sentence=_verdict.unused_text,
         job_state=job_state,
+        job_title=job_title,
+        has_ended=has_ended,
+        is_waiting=is_waiting,
+        with_job_links=_with_job_links,
         job_level=_job_level,
         job_state_text=job_text.state_text,
         run_time=job_text.run_time_text,
@@ -112,13 +122,17 @@ def _total_draw(group: ClusterSummary) -> str:
     return f"at least {text}" if is_partial else text
 
 
-def _of_bound(verdict: RackVerdict) -> str:
-    """Name what bounds a rack's draw now, which can be less than its budget."""
-    if limit_watts := verdict.get("limit_watts"):
-        return (
-            f"of {long_watts(limit_watts)} {'fallback' if verdict.get('is_fallback') else 'limit'}"
-        )
-    return f"of {long_watts(verdict['budget_watts'])}" if verdict["budget_watts"] else ""
+def _of_total_bound(cluster: ClusterSummary) -> str:
+    """Name what bounds the whole cluster's draw now; empty if nothing does."""
+    if limit_watts := cluster.get("limit_watts"):
+        return f"of {long_watts(limit_watts)} limit"
+    budget_watts = cluster["power"]["budget_watts"]["value"]
+    return f"of {long_watts(budget_watts)}" if budget_watts else ""
+
+
+def _domain_name(domain_id: str) -> Markup:
+    """Let an ID such as ``phase:r01.a.l1`` wrap after its separators, and not inside a word."""
+    return Markup("<wbr>").join(re.split(r"(?<=[:.])", one_line(domain_id)))
 
 
 def _displayable(value: object) -> object:
@@ -143,3 +157,10 @@ def _prose(context: Context, text: str) -> Markup:
     parts[::2] = map(context["scene"].clock.with_local_times, parts[::2])
     parts[1::2] = [f"<code>{command}</code>" for command in parts[1::2]]
     return Markup("".join(parts))
+
+
+def _with_job_links(prose: Markup) -> Markup:
+    """Link the jobs that a reason names. An ID has only letters and digits."""
+    return Markup(
+        _JOB_ID.sub(lambda found: f'<a href="{link(job=found[0])}">{found[0]}</a>', str(prose))
+    )

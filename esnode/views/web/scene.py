@@ -15,13 +15,16 @@ import trio
 
 from esnode.base.clock import unix_seconds
 from esnode.client import problems_path
-from esnode.model.documents.cluster import ClusterStatus
+from esnode.model.documents.cluster import ClusterStatus, DomainSummary
 from esnode.model.documents.gpus import GpuRow
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.documents.verdict import VerdictCause
+from esnode.model.domain_draw import used_ratio
 from esnode.model.routes.jobs import CLUSTER_GPUS, CLUSTER_JOBS
 from esnode.model.routes.node import MINUTE_HISTORY
 from esnode.model.routes.route import Route
+from esnode.power.wiring.ids import is_circuit_domain
+from esnode.sdk.alerts import domain_racks
 from esnode.views.text.gpus import missing_gpus
 from esnode.views.text.jobs import missing_jobs
 from esnode.views.web.address import CHART_SECONDS, USAGE_SECONDS, Address, link
@@ -99,12 +102,12 @@ class Scene:
         # The fragment only gives each period its own place in the cache.
         await self.read(name, f"{path}#{seconds}", seconds / _CHART_POINTS, more_query=start)
 
-    async def read_minutes(self, node: str, metrics: Sequence[str]) -> None:
+    async def read_minutes(self, node: str, metrics: Sequence[str], name: str = "minutes") -> None:
         """Fetch series of a node's minute history for the page's period."""
         seconds = CHART_SECONDS[self.address.period]
         query = link(node=node, metric=",".join(metrics), seconds=str(seconds))
         lifetime_seconds = max(_MINUTES_SECONDS_MIN, seconds / _CHART_POINTS / 10)
-        await self.read("minutes", MINUTE_HISTORY.target() + query, lifetime_seconds)
+        await self.read(name, MINUTE_HISTORY.target() + query, lifetime_seconds)
 
     async def read_usage(self, by: str, period: str) -> None:
         """Fetch the usage report of a period under the name `by`."""
@@ -176,6 +179,27 @@ class Scene:
         return (
             {node["name"]: node["rack"] for node in self.cluster["nodes"]} if self.cluster else {}
         )
+
+    @cached_property
+    def _domains_by_rack(self) -> dict[str, list[DomainSummary]]:
+        if self.cluster is None:
+            return {}
+        racks = domain_racks(self.cluster)
+        domains = self.cluster.get("domains", ())
+        by_rack: dict[str, list[DomainSummary]] = {}
+        for domain in sorted(domains, key=lambda domain: -(used_ratio(domain) or 0.0)):
+            for rack in racks[domain["id"]]:
+                by_rack.setdefault(rack, []).append(domain)
+        return by_rack
+
+    def circuits_of(self, rack: str) -> list[DomainSummary]:
+        """Return the phases, banks and lines that a rack loads, the closest to its bound first."""
+        return [one for one in self._domains_by_rack.get(rack, ()) if is_circuit_domain(one["id"])]
+
+    def domains_above(self, rack: str) -> list[DomainSummary]:
+        """Return the rows and feeds that contain a rack, the closest to its bound first."""
+        domains = self._domains_by_rack.get(rack, ())
+        return [one for one in domains if not is_circuit_domain(one["id"])]
 
     @cached_property
     def names(self) -> set[str]:

@@ -2,11 +2,12 @@
 
 from collections import deque
 from collections.abc import Hashable, Iterable, Iterator, Sequence, Set
+from itertools import pairwise
 from typing import NamedTuple
 
 from esnode.base.clock import unix_seconds
 from esnode.base.text import duration
-from esnode.model.documents.history import HistoryDocument
+from esnode.model.documents.history import HistoryDocument, HistorySeries
 from esnode.views.web.scene import Scene
 
 Point = tuple[float, float | None]
@@ -31,6 +32,13 @@ class Stored(NamedTuple):
     def times(self) -> set[float]:
         """The times of the points. The series of one document share their steps."""
         return {at for at, _ in self.points}
+
+    def covers(self, coarser: "Stored") -> bool:
+        """Whether this series has no gap, and begins as early as a coarser one."""
+        times = sorted(self.times)
+        if coarser.points and (not times or times[0] > min(coarser.times) + coarser.step_seconds):
+            return False
+        return all(later - earlier <= _GAP_SECONDS for earlier, later in pairwise(times))
 
     def with_gaps_at(self, times: Set[float]) -> "Stored":
         """Return the series with a gap at each of these times, in place of any value."""
@@ -83,6 +91,27 @@ def stored_series(history: HistoryDocument | None, *names: str, **labels: str) -
         for at_ms, value in series["points"]
     )
     return Stored(points, (history.get("step_ms") or 0) / 1000)
+
+
+def merged_history(histories: Sequence[HistoryDocument | None]) -> HistoryDocument | None:
+    """Fill the gaps in one node's history of a rack from the histories of the following nodes."""
+    recorded = [history for history in histories if history and history.get("series")]
+    if not recorded:
+        return next(iter(histories), None)
+    step_ms = max(history["step_ms"] or 0 for history in recorded)
+    covered_ms: set[int] = set()
+    merged: list[HistorySeries] = []
+    for history in recorded:
+        times = {at_ms for series in history["series"] for at_ms, _ in series["points"]}
+        new = {
+            at_ms for at_ms in times if all(abs(at_ms - known) >= step_ms for known in covered_ms)
+        }
+        covered_ms |= new
+        merged += (
+            {**series, "points": [point for point in series["points"] if point[0] in new]}
+            for series in history["series"]
+        )
+    return {**recorded[0], "step_ms": step_ms, "series": merged}
 
 
 def split_estimates(

@@ -56,7 +56,7 @@ def wait_for_page(agent, query, pattern):
 
 @forked_commands()
 def test_rack_page_lists_the_phases_that_a_small_breaker_bounds(tmp_path):
-    phase = r"phase:r02\.a\.l\d-l\d ~?[\d.]+ k?W of [\d.]+ kW, peak [\d.]+ kW Enforced"
+    phase = r"phase:r02\.a\.l\d-l\d ~?[\d.]+ k?W of [\d.]+ kW \(\d+%\), peak [\d.]+ kW Enforced"
 
     with wired_rack(tmp_path, breaker_amperes=20) as rack:
         for name in (ASKED, OTHER):

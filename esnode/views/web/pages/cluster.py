@@ -4,9 +4,11 @@ The web view first calls `read`, which fetches the page's JSON documents into a 
 `describe`, which computes the values of the template.
 """
 
+from collections.abc import Iterator
 from typing import Any
 
-from esnode.model.documents.cluster import RackStatus
+from esnode.model.documents.cluster import DomainSummary, RackStatus
+from esnode.model.domain_draw import used_ratio
 from esnode.power.wiring.ids import is_circuit_domain
 from esnode.views.text.verdict import LEVELS, protection_level
 from esnode.views.web.gpu_map import gpu_map
@@ -41,19 +43,22 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     domains = [
         domain
         for domain in (cluster.get("domains", ()) if cluster else ())
-        # Circuits are listed here only if they have a problem.
-        if domain.get("problem") or not is_circuit_domain(domain["id"])
+        # Circuits are listed here only if they have a problem, or hold nodes back.
+        if domain.get("problem") or _is_binding(domain) or not is_circuit_domain(domain["id"])
     ]
-    domains.sort(key=lambda domain: not domain.get("problem"))
+    domains.sort(key=lambda domain: (not domain.get("problem"), -(used_ratio(domain) or 0.0)))
     jobs = by_attention(scene.jobs)
     return {
         "title": "Overview",
-        "headline": rack_headline(verdicts) if cluster else _without_cluster(scene),
+        "headline": rack_headline(verdicts, scene.domains_above)
+        if cluster
+        else _without_cluster(scene),
         "totals": cluster["cluster"] if cluster else None,
         "only_verdict": racks[0]["verdict"] if len(racks) == 1 else None,
         "work": work_of(verdicts) if cluster else None,
         "racks": racks[:_RACKS_MAX],
         "rack_count": len(racks),
+        "closest_circuits": dict(_closest_circuits(scene, racks[:_RACKS_MAX])),
         "domains": domains[:_DOMAINS_MAX],
         "domain_count": len(domains),
         "alerts": alerts_of(scene),
@@ -62,6 +67,18 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "job_count": len(jobs),
         "events": events_of(scene),
     }
+
+
+def _is_binding(domain: DomainSummary) -> bool:
+    return domain["is_binding"] and not domain.get("is_shadow")
+
+
+def _closest_circuits(scene: Scene, racks: list[RackStatus]) -> Iterator[tuple[str, DomainSummary]]:
+    """Yield each rack's fullest circuit, if that is closer to its bound than the rack itself."""
+    for rack in racks:
+        for circuit in scene.circuits_of(rack["id"])[:1]:
+            if (used_ratio(circuit) or 0.0) > (used_ratio(rack["verdict"]) or 0.0):
+                yield rack["id"], circuit
 
 
 def _without_cluster(scene: Scene) -> Headline:

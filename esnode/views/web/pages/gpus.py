@@ -21,7 +21,11 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     gpus = [gpu for gpu in scene.gpus if rack in ("", scene.racks_of_nodes.get(gpu["node_name"]))]
     lines = list(availability_lines(gpus))
     if scene.address.show == "free":
-        gpus = [gpu for gpu in gpus if gpu.get("availability") == GpuAvailability.FREE]
+        gpus = [
+            gpu
+            for gpu in gpus
+            if gpu.get("availability") == GpuAvailability.FREE or gpu.get("shared_left_bytes")
+        ]
     return {
         "title": f"GPUs in rack {rack}" if rack else "GPUs",
         "summary": lines[0].removeprefix("GPUs: ") if lines else "",

@@ -9,6 +9,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from esnode.base.inputs.ranges import range_list
 from esnode.base.text import percent_text
 from esnode.model.documents.events import ClusterEvent
 from esnode.model.documents.jobs import ClusterJob
@@ -16,6 +17,7 @@ from esnode.model.job_states import LIVE_JOB_STATES
 from esnode.model.routes.cluster import TIMELINE
 from esnode.model.routes.control import REPORT
 from esnode.model.uncoded_text import job_step
+from esnode.views.text.jobs import job_title
 from esnode.views.text.training import progress_text, rate_text
 from esnode.views.text.usage import figure_cells
 from esnode.views.web.charts import Line, time_chart
@@ -26,6 +28,7 @@ from esnode.views.web.scene import NotFound, Scene, together
 from esnode.views.web.trends import Trends
 
 _SHORT_ID_CHARACTERS = 8
+_NAME_RUNS_MAX = 4
 _EVENTS_READ = 1000
 """A move causes about a dozen events, and the page lists every move."""
 
@@ -78,7 +81,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
             *gpu_charts(scene, trends, gpus, started),
         ]
     return {
-        "title": job["name"] or job["id"],
+        "title": job_title(job),
         "job": job,
         "rows": rows,
         "findings": list(
@@ -88,6 +91,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         ),
         "progress": f"{progress_text(job)}: {rate_text(job)}" if job.get("training") else "",
         "usage": _usage(scene, job["id"]),
+        "silent_nodes": _silent_nodes(scene) if job.get("epoch", 1) > 1 else "",
         "moves": describe_events(scene, _moves(scene)),
         "gpus": gpus,
         "charts": charts,
@@ -100,6 +104,14 @@ def _moves(scene: Scene) -> list[ClusterEvent]:
     timeline = scene.document_of("events", TIMELINE)
     events = timeline["events"] if timeline else []
     return [event for event in events if event["kind"] == "job" and job_step(event) == "moved"]
+
+
+def _silent_nodes(scene: Scene) -> str:
+    """Name the nodes whose events or usage are missing. Each node keeps only its own."""
+    names = {
+        name for key in ("events", "job") for name in scene.document(key).get("unreachable", ())
+    }
+    return range_list(sorted(names), _NAME_RUNS_MAX)
 
 
 def _usage(scene: Scene, job_id: str) -> Mapping[str, str] | None:

@@ -13,12 +13,13 @@ from typing import Any
 from esnode.insights.history.minutes import series
 from esnode.model.documents.cluster import RackStatus
 from esnode.model.documents.currents import CircuitCurrentStatus, MeterCurrentsStatus
+from esnode.model.documents.history import HistoryDocument
 from esnode.model.documents.power import DomainStatus, SlotStatus
 from esnode.model.documents.verdict import RackVerdict
+from esnode.model.domain_draw import bound_of
 from esnode.model.routes.node import DEMAND, MINUTE_HISTORY
 from esnode.model.routes.power import RACK_HISTORY
 from esnode.power.forecast import record
-from esnode.power.wiring.ids import busway_tag, busway_tag_in, rack_tag, rack_tag_in
 from esnode.views.text.cluster_text import long_watts
 from esnode.views.text.currents import current_state, meter_notes, meter_title
 from esnode.views.text.limits import limit_facts
@@ -30,7 +31,7 @@ from esnode.views.web.highest_draws import highest_rows
 from esnode.views.web.job_text import by_attention
 from esnode.views.web.notices import alerts_of
 from esnode.views.web.scene import NotFound, Scene, together
-from esnode.views.web.trends import Trends, source_note, stored_series
+from esnode.views.web.trends import Trends, merged_history, source_note, stored_series
 
 _JOBS_MAX = 25
 _METRICS = (
@@ -49,6 +50,8 @@ _MINUTE_METRICS = (
     series.PEAK,
 )
 _WEEK_LIFETIME_SECONDS = 30.0
+_MINUTE_DOCUMENTS = ("minutes", "second minutes", "third minutes")
+"""Each node's record lacks its own outages, so those of further nodes fill the gaps."""
 
 
 async def read(scene: Scene) -> None:
@@ -69,27 +72,31 @@ async def read(scene: Scene) -> None:
 
 
 async def _read_week(scene: Scene, rack: str) -> None:
-    """Fetch the highest draws, and then the chart from the node with the longest record."""
+    """Fetch the highest draws, and then the chart from the nodes with the longest records."""
     await scene.read("week", RACK_HISTORY.target(rack), _WEEK_LIFETIME_SECONDS)
     week = scene.document_of("week", RACK_HISTORY)
     if week and week["nodes"]:
         metrics = [f'{name}{{domain="rack:{rack}"}}' for name in _MINUTE_METRICS]
-        await scene.read_minutes(week["nodes"][0], metrics)
+        reads = (
+            partial(scene.read_minutes, node, metrics, name)
+            for node, name in zip(week["nodes"], _MINUTE_DOCUMENTS, strict=False)
+        )
+        await together(*reads)
 
 
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `rack.html`."""
     name = scene.address.subject
-    cluster = scene.cluster
-    if cluster is None or (rack := _find(scene)) is None:
+    if (rack := _find(scene)) is None:
         raise NotFound(f"There is no rack named {name} in this cluster.")
     verdict = rack["verdict"]
     # `currencies` is the JSON key of the list of power domains.
     domains_of_rack: list[DomainStatus] = scene.document("power").get("currencies", [])
     domain = next(iter(domains_of_rack), None)
     jobs = [job for job in scene.jobs if scene.racks_of_nodes.get(job["node_name"]) == name]
-    domains = cluster.get("domains", ())
-    busway_tags = {busway_tag(summary["id"]) for summary in domains if name in summary["racks"]}
+    circuits, above = scene.circuits_of(name), scene.domains_above(name)
+    bounded = [summary["id"] for summary in (*circuits, *above) if not summary.get("parts")]
+    week = scene.document_of("week", RACK_HISTORY)
     headroom = []
     if domain and verdict["usable_watts"] is not None:
         headroom = headroom_parts(domain | {"verdict": verdict})
@@ -97,26 +104,17 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "title": f"Rack {name}",
         "rack": rack,
         "verdict": verdict,
-        "headline": rack_headline({name: verdict}),
+        "headline": rack_headline({name: verdict}, scene.domains_above),
         "work": work_of({name: verdict}),
         "chart": _chart(scene, trends, verdict),
-        "highest": highest_rows(scene.document_of("week", RACK_HISTORY), name),
+        "highest": highest_rows(week, name, [f"rack:{name}", *bounded]),
         "slots": list(map(_slot, domain["slots"])) if domain else [],
         "currents": list(map(_currents, domain.get("currents", ()))) if domain else [],
         "headroom": headroom,
         "limits": limit_facts(domain) if domain else [],
-        "circuits": [
-            summary
-            for summary in domains
-            if rack_tag_in(summary["id"]) == rack_tag(name)
-            or busway_tag_in(summary["id"]) in busway_tags
-        ],
-        "domains": [
-            summary
-            for summary in domains
-            if name in summary["racks"] and not rack_tag_in(summary["id"])
-        ],
-        "alerts": alerts_of(scene, lambda alert: alert["rack"] == name),
+        "circuits": circuits,
+        "domains": above,
+        "alerts": alerts_of(scene, lambda alert: name in (alert["rack"], *alert.get("racks", ()))),
         "map": gpu_map(scene, name),
         "jobs": by_attention(jobs)[:_JOBS_MAX],
         "job_count": len(jobs),
@@ -152,12 +150,25 @@ def _circuit(circuit: CircuitCurrentStatus) -> dict[str, Any]:
     return {**circuit, "level": level, "state": state, "bar": bar}
 
 
+def _shows_everything(demand: HistoryDocument | None, minutes: HistoryDocument | None) -> bool:
+    """Whether this node's finer record can stand in for the rack's minutes.
+
+    It lacks the time without a budget, the time without every node's draw, and its own outages.
+    """
+    if not (demand and demand["series"]):
+        return False
+    if stored_series(minutes, series.NO_BOUND, series.PARTIAL_DRAW).points:
+        return False
+    return stored_series(demand, record.BUDGET).covers(stored_series(minutes, series.BOUND))
+
+
 def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
     demand = scene.document_of("demand", DEMAND)
-    minutes = scene.document_of("minutes", MINUTE_HISTORY)
-    # The demand record lacks the time without a budget.
+    minutes = merged_history(
+        [scene.document_of(name, MINUTE_HISTORY) for name in _MINUTE_DOCUMENTS]
+    )
     without_budget = stored_series(minutes, series.NO_BOUND).times
-    is_fine = bool(demand and demand["series"]) and not without_budget
+    is_fine = _shows_everything(demand, minutes)
     history = demand if is_fine else minutes
     draws = (record.RACK_DRAW, series.MINUTE_DRAW)
     recorded = stored_series(history, *draws, series.PARTIAL_DRAW).times
@@ -169,7 +180,6 @@ def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
         points = trends.points(("rack", scene.address.subject, style), watts, stored)
         return Line(label, style, points, is_bound=is_bound)
 
-    bounds = [watts for watts in (verdict["budget_watts"], verdict["limit_watts"]) if watts]
     # In the same line, a partial sum would look like a drop in the rack's draw.
     draw = verdict["draw_watts"]
     whole, part = (draw, None) if verdict["is_draw_complete"] else (None, draw)
@@ -181,12 +191,7 @@ def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
         ),
         line("Draw of the reporting nodes", "gpu1", (series.PARTIAL_DRAW,), part),
         line("Caps", "caps", (record.RACK_CAPS,), verdict["caps_watts"]),
-        line(
-            "Limit" if verdict["limit_watts"] else "Budget",
-            "budget",
-            (record.BUDGET, series.BOUND),
-            min(bounds, default=None),
-        ),
+        line("Budget or limit", "budget", (record.BUDGET, series.BOUND), bound_of(verdict)),
         line("Peak", "peak", (record.RACK_PEAK, series.PEAK), verdict["peak_watts"]),
     ]
     if history and history["series"] and not is_fine:  # the minute history has no caps

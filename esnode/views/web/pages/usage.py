@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from esnode.insights.accounting.usage import FREE_KINDS
 from esnode.model.documents.report import ReportRow, UsageReport
+from esnode.model.hidden_names import HIDDEN
 from esnode.model.routes.control import REPORT
 from esnode.views.text.usage import (
     figure_cells,
@@ -98,8 +99,8 @@ def _table(scene: Scene, report: UsageReport | None) -> UsageTable:
 
 
 def _href(scene: Scene, row: ReportRow) -> str:
-    if row["kind"] == "user" and row["user"]:
+    if row["kind"] == "user" and row["user"] not in (None, "", HIDDEN):
         return link(view="jobs", user=row["user"])
-    if row["kind"] in _JOB_KINDS and row["id"]:
+    if row["kind"] in _JOB_KINDS and row["id"] and row["id"] != HIDDEN:
         return scene.job_link_on(row["id"], next(iter(row["nodes"]), ""))
     return ""

@@ -167,7 +167,7 @@ async def test_unknown_subject_is_404_and_reaches_no_route(query):
 async def test_rack_page_lists_its_own_phases_and_the_row_above_it():
     served = documents()
     domain = {"racks": [], "budget_watts": 2000, "peak_watts": None, "draw_watts": 1500}
-    domain |= {"is_draw_complete": True, "grade": "A", "problem": ""}
+    domain |= {"limit_watts": None, "is_draw_complete": True, "grade": "A", "problem": ""}
     served["/v1/cluster"]["domains"] = [
         domain | {"id": f"phase:{rack_tag('r01')}.l1"},
         domain | {"id": f"phase:{rack_tag('r02')}.l1"},
@@ -176,8 +176,8 @@ async def test_rack_page_lists_its_own_phases_and_the_row_above_it():
 
     text = visible_text(await pages_of(served).html("rack=r01"))
 
-    assert "Phases and banks phase:r01.l1 1.50 kW of 2.00 kW Enforced Budgets above" in text
-    assert "row:a 1.50 kW of 2.00 kW NOT enforced No cap for n2" in text
+    assert "Phases and banks phase:r01.l1 1.50 kW of 2.00 kW (75%) Enforced Budgets above" in text
+    assert "row:a 1.50 kW of 2.00 kW (75%) NOT enforced No cap for n2" in text
 
 
 @pytest.mark.parametrize("name_length", [9, 63])
@@ -296,7 +296,7 @@ async def test_partial_draw_is_a_lower_bound_and_a_row_says_that_it_holds_nodes_
     cluster["domains"] = [
         {"id": "row:a", "draw_watts": 3020, "budget_watts": 6000, "is_binding": True}
         | {"is_draw_complete": False, "peak_watts": None, "is_shadow": False}
-        | {"grade": "B", "problem": ""}
+        | {"grade": "B", "problem": "", "racks": ["r01", "r02"], "limit_watts": None}
     ]
 
     text = visible_text(await pages_of(served).html(""))

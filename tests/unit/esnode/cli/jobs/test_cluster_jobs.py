@@ -61,7 +61,7 @@ def test_jobs_list_shows_nodes_and_names_unreachable_ones(
         "000serve  serve  gpu-02  queued  ada      4     -  -        -      -",
     ]
     assert done.stderr.splitlines() == [
-        "gpu-02 has 12 more: run `esnode jobs --local` on that node",
+        "node gpu-02 has 12 more: run `esnode jobs --local` on that node",
         "jobs of n3 are not listed: no answer within 2 s",
     ]
     assert done.exit_code == 1

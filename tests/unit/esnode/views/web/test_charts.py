@@ -1,12 +1,16 @@
 """The charts and the highest draws show only what was recorded."""
 
+from datetime import UTC, datetime
+
 import pytest
 
 from esnode.base.clock import unix_seconds
 from esnode.insights.history.minutes import series
-from esnode.views.text.html_page import stepped
-from esnode.views.web.charts import time_chart
-from tests.support.harness.views.web_pages import figures, visible_text
+from esnode.power.forecast import record
+from esnode.views.text.html_page import time_labels
+from esnode.views.web.charts import Line, drawn_points, time_chart
+from esnode.views.web.local_time import LocalClock
+from tests.support.harness.views.web_pages import Pages, figures, visible_text
 from tests.unit.esnode.agent.api.test_view import documents, pages_of
 
 STEP_SECONDS = 75
@@ -22,8 +26,7 @@ def drawn(monkeypatch):
     start = unix_seconds() - 8 * STEP_SECONDS
 
     def chart(title, lines, *arguments, **options):
-        for line in lines if "ower" in title else ():
-            points = stepped(line.points) if line.is_bound else line.points
+        for line, points in zip(lines, drawn_points(lines), strict=True) if "ower" in title else ():
             lines_by_style[line.style] = {
                 round((at - start) / STEP_SECONDS): value
                 for at, value in points
@@ -78,6 +81,7 @@ async def test_budgets_line_ends_while_no_budget_applied(drawn, period):
 async def test_highest_draw_includes_the_time_without_a_budget():
     served = served_with({})
     unbounded = RECORD | {"bound": "none", "draw_watts": 4200, "bound_watts": 0}
+    unbounded["maximum"] = dict(unbounded)
     served["/v1/racks/r01/history"]["highest"].append(unbounded)
 
     markup = await pages_of(served).html("rack=r01")
@@ -107,3 +111,78 @@ async def test_estimated_draw_has_a_line_of_its_own(drawn, query, metrics):
     assert 2300 not in drawn["draw"].values()
     assert drawn["estimate"][2] == 2300
     assert "Estimated draw" in visible_text(markup)
+
+
+def test_draw_does_not_cross_a_limit_that_it_kept():
+    draw = Line("Draw", "draw", [(0, 1400), (75, 2100)])
+    bound = Line("Budget or limit", "budget", [(0, 1500), (75, 2500)], is_bound=True)
+
+    draws, bounds = drawn_points([draw, bound])
+
+    assert draws == [(0, 1400), (75, 1400), (75, 2100)]
+    assert bounds == [(0, 1500), (75, 1500), (75, 2500)]
+
+
+async def test_past_limit_is_not_called_a_budget():
+    served = served_with({series.MINUTE_DRAW: [1400, 2100], series.BOUND: [1500, 2500]})
+
+    assert "Budget or limit" in visible_text(await pages_of(served).html("rack=r01"))
+
+
+@pytest.mark.parametrize("period", ["15m", "7d"])
+async def test_other_nodes_fill_the_outages_in_a_racks_chart(drawn, period):
+    def minutes(recorded):
+        values = {series.MINUTE_DRAW: 3370, series.BOUND: 4000}
+        by_metric = {
+            name: [watts if step in recorded else None for step in range(8)]
+            for name, watts in values.items()
+        }
+        return served_with(by_metric)["/v1/history/minutes"]
+
+    by_node = {"n1": minutes({0, 1, 6, 7}), "n2": minutes(set(range(6)))}
+    served = served_with({})
+    served["/v1/racks/r01/history"]["nodes"] = list(by_node)
+    times = [at for at, _ in by_node["n1"]["series"][0]["points"]]
+    fine = [
+        {"name": name, "labels": {}, "points": [(at, 3370) for at in times]}
+        for name in (record.RACK_DRAW, record.BUDGET)
+    ]
+    served["/v1/demand"] = {"series": fine, "step_ms": 6000}
+
+    def answer(target):
+        path, _, query = target.partition("?")
+        return by_node[query[5:7]] if path == "/v1/history/minutes" else served.get(path)
+
+    await Pages(answer).html(f"rack=r01&period={period}")
+
+    assert set(drawn["draw"]) >= {0, 1, 3, 4, 6, 7}
+    assert set(drawn["budget"]) >= {0, 1, 3, 4, 6, 7}
+
+
+async def test_table_gives_the_highest_watts_beside_the_closest_minute():
+    maximum = {"at_ms": 0, "draw_watts": 2100, "bound_watts": 2500}
+    maximum |= {"is_draw_complete": True, "is_draw_estimated": False}
+    cut = RECORD | {"draw_watts": 1590, "bound_watts": 1700, "maximum": maximum}
+    peak = RECORD | {"bound": "peak", "draw_watts": 1600, "bound_watts": 1900}
+    unbounded = RECORD | {"bound": "none", "draw_watts": 2110, "bound_watts": 0}
+    served = served_with({})
+    served["/v1/racks/r01/history"]["highest"] = [cut, unbounded, peak]
+
+    markup = await pages_of(served).html("rack=r01")
+
+    assert figures(markup)["rack:r01 highest budget"] == "2.10 kW"
+    assert figures(markup)["rack:r01 closest budget"].endswith("1.59 kW of 1.70 kW")
+    assert "Over only while not set" not in visible_text(markup)
+
+
+async def test_week_across_a_change_of_summer_time_is_labelled_in_local_time():
+    clock = LocalClock("Europe/Berlin:60")
+    start = datetime(2027, 3, 25, tzinfo=UTC).timestamp()  # the change is on the 28th
+    points = [(start + 3600 * hour, 1000.0) for hour in range(7 * 24)]
+
+    chart = time_chart("Power", [Line("Draw", "draw", points)], str, "", clock)
+    labels = time_labels(start, 7 * 86_400, 4.5, clock.zone)
+
+    assert chart.svg
+    assert len(labels) >= 3
+    assert {datetime.fromtimestamp(one["value"], clock.zone).hour for one in labels} == {0}

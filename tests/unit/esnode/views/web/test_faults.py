@@ -1,5 +1,7 @@
 """No view understates a fault."""
 
+import re
+
 from cluster.base.structs import replace
 from cluster.status.condition_wire import decode_conditions, encode_conditions
 from cluster.status.conditions import Condition, ConditionKind
@@ -126,3 +128,22 @@ async def test_hours_held_by_jobs_leave_out_unmanaged_and_unobserved_use():
 
     assert "Held by jobs 3.13 GPU-hours" in text
     assert "Idle GPUs add 1.00, and unmanaged or unobserved use 0.29." in text
+
+
+async def test_hot_gpu_is_marked_on_the_default_map_and_is_not_healthy():
+    served = served_with_peer()
+    (gpu,) = served["/v1/cluster/gpus"]["gpus"]
+    gpu |= {"node_name": "n2", "state": "busy", "thermal_level": "hot"}
+    pages = pages_of(served)
+
+    assert re.search(r'<a class="\w+ hot"[^>]*overheating', await pages.html())
+    assert "7 of 8 GPUs are healthy; 1 overheating" in visible_text(await pages.html("node=n2"))
+
+
+async def test_dark_rack_counts_no_gpus():
+    served = documents()
+    served["/v1/cluster"]["racks"][0]["gpus"] = dict.fromkeys(("total", "busy", "idle", "free"))
+
+    text = visible_text(await pages_of(served).html("rack=r01"))
+
+    assert "GPUs busy - No node reports its GPUs." in text

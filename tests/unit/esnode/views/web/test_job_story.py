@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.base.structs import replace
+from esnode.agent.api.names.documents import without_names
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
 from esnode.jobs.cluster.queries.listing import held_job
@@ -14,9 +15,15 @@ from esnode.jobs.cluster.queries.listing_wire import (
 )
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.document import JobView
+from esnode.jobs.inventory.faulty_gpus import FaultyGpus
 from esnode.jobs.migration.job_wire import decode_job, encode_job
+from esnode.jobs.model.outcome import AttemptEnd, attempt_end_record
 from esnode.jobs.model.records import Result, Resumed, Stopped
 from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.time_limits import time_limit_reason
+from esnode.model.routes.jobs import CLUSTER_JOBS
+from esnode.views.text.jobs import missing_jobs
+from esnode.views.text.queue import fold_sweeps
 from tests.support.builders import job_backups
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 from tests.support.harness.views.web_pages import figures, visible_text
@@ -105,3 +112,138 @@ async def test_short_id_opens_the_same_page():
 
     assert short == full
     assert short["energy"] == "0.06"
+
+
+def row_of(*records, **more):
+    return replace(listed(JobView(job=JobTable(records).get(JOB))), **more)
+
+
+def resumed_records():
+    end = replace(ended(), result=Result.STOPPED, at_unix_seconds=NOW + 16, run_seconds=16.0)
+    resume = Resumed(job=JOB, epoch=1, at_unix_seconds=NOW + 600, reason="resumed")
+    return submitted(), replace(starting(), at_unix_seconds=NOW), end, resume
+
+
+@pytest.mark.parametrize("of_0_12_0", [{}, {"ended_unix_seconds": int(NOW) + 16}])
+async def test_resumed_job_that_waits_is_not_shown_as_ended(of_0_12_0):
+    job = row_of(*resumed_records(), queue_position=2, **of_0_12_0)
+
+    markup = await pages_of(serving(job)).html(f"job={JOB}")
+
+    assert figures(markup)["position"] == "2"
+    assert "Ended" not in visible_text(markup)
+
+
+async def test_time_in_the_queue_after_a_resume_is_no_run_time():
+    cancel = replace(ended(), result=Result.STOPPED, is_final=True, at_unix_seconds=NOW + 1723)
+    job = row_of(*resumed_records(), replace(cancel, reason="cancelled"))
+    pages = pages_of(serving(job))
+
+    assert figures(await pages.html(f"job={JOB}"))["run time"] == "16 s"
+    assert "on n1. Cancelled" not in visible_text(await pages.html("view=jobs"))
+
+
+async def test_moved_job_says_that_a_silent_nodes_part_is_missing():
+    served = serving(replace(listed(JobView(job=migrated_job(110.0))), epoch=2))
+    usage = UsagePage(rows=[UsageRow(Consumer("esnode", JOB, "a", "b"), Usage(gpu_seconds=3600))])
+    served["/v1/report"] = build_report(UsageQuery(), [("n1", "r01", usage)], {"n2": "down"}, 0)
+
+    text = visible_text(await pages_of(served).html(f"job={JOB}"))
+
+    assert "Any moves, hours and energy on n2 are missing" in text
+    assert "In at least 1.00 GPU-hours" in text
+
+
+@pytest.mark.parametrize("exit_code", [0, 1])
+def test_failure_names_a_gpu_that_was_lost(exit_code):
+    job = JobTable([submitted(), starting()]).get(JOB)
+    reason, fault = f"ended with code {exit_code}", FaultyGpus("1", is_lost=True).ended_text
+    end = AttemptEnd(reason=reason, is_own=True, exit_code=exit_code, gpu_fault=fault)
+
+    record = attempt_end_record(job, end, now_unix_seconds=NOW)
+
+    assert record.reason == reason + "; GPU 1 was lost at that time" * exit_code
+
+
+def test_job_of_a_slow_node_keeps_the_state_that_was_last_seen_and_needs_no_recovery():
+    held = HeldBackup(backup=job_backups.backup(), has_spec=True)
+    node = {"name": "n2", "node": "ab", "trouble": "no answer", "held_count": 1, "is_slow": True}
+
+    job = held_job(held, is_slow=True, was_running=True)
+
+    assert job.last_state == "running"
+    assert "recover" not in " ".join((job.why, *missing_jobs([node])))
+
+
+def sweep(reasons, **fields):
+    row = describe_listed(row_of(submitted()))
+    return [
+        row | {"id": str(number), "name": f"sweep-{number}", "why": why} | fields
+        for number, why in enumerate(reasons)
+    ]
+
+
+def test_jobs_with_different_exit_codes_have_their_own_rows():
+    reasons = [f"ended with code {code}" for code in (1, 2, 1, 1, 137, 1)]
+
+    shown, more_counts = fold_sweeps(sweep(reasons, phase="ended", state="failed"))
+
+    assert [job["why"][16:] for job in shown] == ["1", "2", "137"]
+    assert more_counts == {"0": 3}
+
+
+async def test_folded_row_does_not_give_one_jobs_reason_for_all():
+    served = documents()
+    jobs = sweep([f"waits for stage{number}" for number in range(1, 5)], node_name="n1")
+    served["/v1/cluster/jobs"]["jobs"] = jobs
+
+    text = visible_text(await pages_of(served).html("view=jobs"))
+
+    assert "and 3 more" in text
+    assert "Reasons differ; sweep-0: waits for stage1" in text
+
+
+async def test_jobs_with_hidden_names_show_their_ids_and_are_not_folded():
+    served = documents()
+    jobs = sweep(["ended with code 3; worker.py of ana"] * 4, phase="ended", node_name="n1")
+    listing = served["/v1/cluster/jobs"]
+    listing["jobs"] = [job | {"id": f"{JOB[:-1]}{job['id']}", "state": "failed"} for job in jobs]
+    served["/v1/cluster/jobs"] = without_names(listing, CLUSTER_JOBS.document) | {"notice": "!"}
+    pages = pages_of(served)
+
+    text, of_user = [visible_text(await pages.html(f"view=jobs&user={one}")) for one in ("", "a")]
+
+    assert all(f"{JOB[-8:-1]}{number}" in text for number in range(4))
+    assert "Ended with code 3" in text
+    assert "worker.py" not in text
+    assert "Names are hidden" in of_user
+    assert "No job is running" not in of_user
+
+
+async def test_waiting_job_links_its_predecessors_and_shows_its_shared_memory():
+    first, second = f"{JOB[:-1]}a", f"{JOB[:-1]}b"
+    why = f"waits for 2 jobs, such as prep ({first}), which is running; also for job {second}"
+    pages = pages_of(serving(row_of(submitted(), why=why, shared_mebibytes=6144)))
+
+    markup = await pages.html(f"job={JOB}")
+
+    assert all(f'href="?job={other}"' in markup for other in (first, second))
+    assert "time limit" not in visible_text(markup)
+    assert "Shared, with 6.0 GiB declared" in visible_text(markup)
+    assert "6.0 GiB, shared" in visible_text(await pages.html("view=jobs"))
+
+
+@pytest.mark.parametrize("seconds", [10, 200_000])
+async def test_job_at_its_time_limit_counts_as_failed(seconds):
+    end = replace(ended(), result=Result.STOPPED, reason=time_limit_reason(seconds))
+    pages = pages_of(serving(row_of(submitted(), starting(), end)))
+
+    assert '<tr id="ended-' in await pages.html("view=jobs&show=failed")
+
+
+async def test_free_filter_includes_room_on_a_shared_gpu():
+    served = documents()
+    (gpu,) = served["/v1/cluster/gpus"]["gpus"]
+    gpu |= {"availability": "in_use", "is_shared": True, "shared_left_bytes": 2**33}
+
+    assert "Shared, 8.0 GiB left" in await pages_of(served).html("view=gpus&show=free")

@@ -93,6 +93,7 @@ async def test_rack_page_claims_no_more_than_its_record_shows():
     record = {"bound": "budget", "at_ms": 1000 * unix_seconds(), "bound_watts": 8640}
     record |= {"draw_watts": 8410, "is_draw_complete": True, "recorded_minutes": 600}
     record |= {"partial_minutes": 0, "over_minutes": 0}
+    record["maximum"] = dict(record)
     highest = [
         record | {"domain": "bank:r01.b1", "over_minutes": 3, "draw_watts": 8700},
         record | {"domain": "rack:r01"},
