@@ -7,7 +7,7 @@ import click
 from cluster.base import system
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.text import echo
-from esnode.jobs.hook import install
+from esnode.jobs.hook.installation import install
 
 
 @click.command(context_settings={"allow_interspersed_args": False})

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from esnode.jobs.hook import install
+from esnode.jobs.hook.installation import install
 from tests.compat import release
 from tests.compat.racks import ONE, UpgradingRack
 from tests.compat.test_upgrade_from_0_7_0 import until

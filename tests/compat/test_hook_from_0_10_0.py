@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from esnode.jobs.hook import hook_environment
 from esnode.jobs.hook.esnode_hook import job_notes
+from esnode.jobs.hook.esnode_hook.environment import hook_environment
 from esnode.jobs.hook.esnode_hook.settings import read_settings
 from tests.compat.release import install
 from tests.support.harness.training.differential import INEXACT, STARTED_OVER, Products, compare

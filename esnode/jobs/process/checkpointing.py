@@ -22,8 +22,8 @@ import msgspec
 
 from cluster.base.files import CredentialsError, replace_file
 from esnode.base.clock import monotonic_seconds, unix_seconds
-from esnode.jobs.hook import HookStatus
 from esnode.jobs.hook.esnode_hook.saved_files import LOG_FILE, saved_files
+from esnode.jobs.hook.status import HookStatus
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.outcome import CheckpointOutcome
 from esnode.jobs.process import launch, processes

@@ -33,8 +33,8 @@ from typing import TYPE_CHECKING, Any
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.config.load import AGENT_DIR_VARIABLE
-from esnode.jobs.hook import RESUME_ARGUMENTS
 from esnode.jobs.hook.esnode_hook import bash_startup
+from esnode.jobs.hook.esnode_hook.environment import RESUME_ARGUMENTS
 from esnode.jobs.model.caller import CALLER_VARIABLES, caller_process
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_options import on_own_gpus

@@ -20,9 +20,9 @@ from pathlib import Path
 from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.base.clock import monotonic_seconds
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.model.ids import JobId, is_job_id
 from esnode.jobs.process import cgroups, launch, processes
-from esnode.jobs.supervisor.processes import EnvironmentReader
 
 POLL_SECONDS = 0.01
 ASK_SECONDS = 1.0

@@ -76,7 +76,7 @@ STATE_BYTES = 4096
 
 _START_ROOM = (64 * 1024, 10)
 """The bytes and inodes for a job's directory. An instrumented job also gets a copy of the hook."""
-_INSTRUMENTED_START_ROOM = (1024 * 1024, 80)
+_INSTRUMENTED_START_ROOM = (1024 * 1024, 100)
 _RESERVE_KEPT_RATIO = 0.25
 """Starts leave this part of the disk reserve to the agent's records."""
 

@@ -13,8 +13,9 @@ from pathlib import Path
 
 from cluster.base.structs import dataclass
 from esnode.base.syscalls import pidfd_open, pidfd_send_signal
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.model.ids import JobId, is_job_id
-from esnode.jobs.supervisor.processes import EnvironmentReader, epoch_of
+from esnode.jobs.supervisor.processes import epoch_of
 
 PROC = Path("/proc")
 JOB_VARIABLE = b"ESNODE_JOB_ID="

@@ -16,12 +16,12 @@ from collections.abc import Collection, Iterator, Sequence
 import msgspec
 
 from esnode.base.clock import monotonic_seconds
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
+from esnode.jobs.hook.esnode_hook.process_roles import ProcessRoles
 from esnode.jobs.hook.esnode_hook.shell_choice import shells_to_suspend
 from esnode.jobs.hook.esnode_hook.shell_pipes import enlarge_input_pipes
 from esnode.jobs.process.processes import PROC
 from esnode.jobs.process.signal_handlers import JobProcess, flatten
-from esnode.jobs.supervisor.processes import EnvironmentReader
-from esnode.jobs.supervisor.roles import ProcessRoles
 
 # Indexes into /proc/PID/stat after the name. Source: proc_pid_stat(5), fields 3, 22 and 52.
 _STATE = 0

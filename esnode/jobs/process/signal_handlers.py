@@ -10,9 +10,10 @@ from collections.abc import Iterator, Sequence
 
 from cluster.base.structs import dataclass
 from esnode.jobs.hook.esnode_hook.bash_traps import trapped_signals
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
+from esnode.jobs.hook.esnode_hook.process_roles import ProcessRoles
 from esnode.jobs.process.processes import PROC, start_ticks
-from esnode.jobs.supervisor.processes import EnvironmentReader, all_pids
-from esnode.jobs.supervisor.roles import ProcessRoles
+from esnode.jobs.supervisor.processes import all_pids
 
 _NEVER_HANDLED_ON_PURPOSE = getattr(signal, "SIGVTALRM", 0)  # absent on Windows
 """A process that catches this signal presumably catches every signal, whatever its purpose."""

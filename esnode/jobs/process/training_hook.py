@@ -12,8 +12,14 @@ import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from esnode.jobs import hook as _instrument
-from esnode.jobs.hook import HookStatus
+from esnode.jobs.hook.esnode_hook import state_folder
+from esnode.jobs.hook.esnode_hook.environment import hook_environment
+from esnode.jobs.hook.esnode_hook.formats import PLAIN_LOOP
+from esnode.jobs.hook.esnode_hook.hash_seed import should_set_hash_seed
+from esnode.jobs.hook.esnode_hook.record_fields import has_unfinished_training
+from esnode.jobs.hook.esnode_hook.request_file import write_request
+from esnode.jobs.hook.installation import install
+from esnode.jobs.hook.status import HookStatus, read_reports, read_status, remove_state
 from esnode.jobs.model.checkpoint_evidence import TrainingProgress
 from esnode.jobs.model.job import Job
 from esnode.jobs.process.checkpoint_folder import file_access_as
@@ -37,7 +43,7 @@ class TrainingHook:
 
     def install(self) -> None:
         """Copy the hook where the job's user can read it. Raises `OSError`."""
-        _instrument.install(self._folder / HOOK_FOLDER)
+        install(self._folder / HOOK_FOLDER)
         self.withdraw_request()
         reports = self._folder / REPORT_FOLDER
         shutil.rmtree(reports, ignore_errors=True)
@@ -50,10 +56,10 @@ class TrainingHook:
         own = dict(self._spec.environment)
         is_resumed = self._spec.checkpoint == "app"
         with file_access_as(self._job.owner):
-            sets_hash_seed = is_resumed and _instrument.should_set_hash_seed(
+            sets_hash_seed = is_resumed and should_set_hash_seed(
                 self._checkpoints, self._job.id, last_environment
             )
-        return _instrument.hook_environment(
+        return hook_environment(
             hook_folder=self._folder / HOOK_FOLDER,
             checkpoint_folder=str(self._checkpoints) if is_resumed else None,
             job_id=self._job.id,
@@ -69,7 +75,7 @@ class TrainingHook:
     def request(self, request_id: str, *, then_exit: bool) -> None:
         """Ask for a save at the next step. Raises `OSError`."""
         path = self._folder / REQUEST_FILE
-        _instrument.write_request(path, request_id=request_id, then_exit=then_exit)
+        write_request(path, request_id=request_id, then_exit=then_exit)
 
     def withdraw_request(self) -> None:
         """Remove the request, so that no process acts on it later. Raises `OSError`."""
@@ -80,24 +86,24 @@ class TrainingHook:
 
         The hook of 0.6.0, which a job keeps through an upgrade, has one status for all of them.
         """
-        found = list(_instrument.read_reports(self._folder / REPORT_FOLDER).values())
+        found = list(read_reports(self._folder / REPORT_FOLDER).values())
         if not found:
-            status = _instrument.read_status(self._checkpoints, self._job.id)
+            status = read_status(self._checkpoints, self._job.id)
             if status is None:
                 with file_access_as(self._job.owner):
-                    status = _instrument.read_status(self._checkpoints, self._job.id)
+                    status = read_status(self._checkpoints, self._job.id)
             found = [] if status is None else [status]
         return [status for status in found if status.attempt == self._job.history.attempts]
 
     def training_pids(self) -> set[int]:
         """Return the pid of each process in its training loop, as that process sees it."""
-        reports = _instrument.read_reports(self._folder / REPORT_FOLDER)
+        reports = read_reports(self._folder / REPORT_FOLDER)
         names = (path.stem for path, report in reports.items() if is_in_loop(report))
         return {int(name) for name in names if name.isdecimal()}
 
     def forget_dead_trainings(self) -> None:
         """Drop the reports of processes that crashed earlier: a stop does not lose their work."""
-        reports = _instrument.read_reports(self._folder / REPORT_FOLDER)
+        reports = read_reports(self._folder / REPORT_FOLDER)
         if any(report.is_alive for report in reports.values()):
             for path, report in reports.items():
                 if report.state == "training" and not report.is_alive:
@@ -107,21 +113,21 @@ class TrainingHook:
     def put_back_state(self) -> None:
         """Move the hook's files into the checkpoint directory, once the attempt has ended."""
         with file_access_as(self._job.owner):
-            status = _instrument.read_status(self._checkpoints, self._job.id)
+            status = read_status(self._checkpoints, self._job.id)
             # A later attempt may be using the files on another node.
             if status is None or (status.attempt or 0) <= self._job.history.attempts:
-                _instrument.state_folder.put_back(self._checkpoints, self._job.id)
+                state_folder.put_back(self._checkpoints, self._job.id)
 
     def has_unfinished_training(self) -> bool:
         """Return whether a training has a checkpoint, and was not seen to end."""
         with file_access_as(self._job.owner):
-            return _instrument.has_unfinished_training(self._checkpoints, self._job.id)
+            return has_unfinished_training(self._checkpoints, self._job.id)
 
     def remove_state(self) -> None:
         """Remove the hook's checkpoints after the job's success, unless a resume needs them."""
         if not self.has_unfinished_training():
             with file_access_as(self._job.owner):
-                _instrument.remove_state(self._checkpoints, self._job.id)
+                remove_state(self._checkpoints, self._job.id)
 
 
 def is_in_loop(status: HookStatus) -> bool:
@@ -144,7 +150,7 @@ def progress_of(statuses: Sequence[HookStatus]) -> TrainingProgress | None:
     return TrainingProgress(
         verdict=worst.verdict,
         verdict_reason=worst.verdict_reason or "",
-        is_plain_loop=status.framework == _instrument.PLAIN_LOOP,
+        is_plain_loop=status.framework == PLAIN_LOOP,
         is_training=status.state == "training",
         problem=(status.reason or "unsupported framework") if is_unsupported else "",
         step=status.step,

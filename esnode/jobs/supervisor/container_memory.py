@@ -10,7 +10,8 @@ import os
 import time
 
 from esnode.base.oom import count_oom_kills
-from esnode.jobs.supervisor.processes import EnvironmentReader, all_pids
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
+from esnode.jobs.supervisor.processes import all_pids
 
 CGROUP_ROOT = "/sys/fs/cgroup"
 _POLL_SECONDS = 0.025

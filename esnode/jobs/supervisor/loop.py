@@ -20,6 +20,9 @@ from typing import Any
 
 from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.base.oom import OOM_WARNING, count_oom_kills
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
+from esnode.jobs.hook.esnode_hook.process_roles import ProcessRoles, is_log_filter
+from esnode.jobs.hook.esnode_hook.process_tree import ProcessSet, descendants, start_ticks
 from esnode.jobs.supervisor import requests as _requests
 from esnode.jobs.supervisor.abandoned import describe_abandoned, process_name
 from esnode.jobs.supervisor.container_memory import ContainerMemory
@@ -27,17 +30,11 @@ from esnode.jobs.supervisor.interactive import InteractiveTerminal
 from esnode.jobs.supervisor.output import RotatingLog
 from esnode.jobs.supervisor.processes import (
     Cgroup,
-    EnvironmentReader,
-    ProcessSet,
     all_pids,
-    descendants,
-    is_log_filter,
     kill_everyone,
     signal_each,
-    start_ticks,
     tagged_processes,
 )
-from esnode.jobs.supervisor.roles import ProcessRoles
 from esnode.jobs.supervisor.session import run_session
 from esnode.jobs.supervisor.spawn import exec_job
 from esnode.jobs.supervisor.system_state import is_system_stopping

@@ -10,7 +10,8 @@ import os
 from pathlib import Path
 from typing import Any
 
-from esnode.jobs.hook import RESUME_ARGUMENTS, choose_resume_arguments
+from esnode.jobs.hook.esnode_hook import resume_arguments
+from esnode.jobs.hook.esnode_hook.environment import RESUME_ARGUMENTS
 
 ADDED_FILE = "resume-arguments.json"
 """In the job's directory: the arguments that the last start has added."""
@@ -22,7 +23,7 @@ def add_arguments(launch: dict[str, Any], record: int | None) -> None:
     added = []
     if resume["has_started"]:
         folder, workdir = Path(resume["folder"]), Path(launch["workdir"])
-        added = choose_resume_arguments(
+        added = resume_arguments.choose(
             resume["words"], folder, workdir, resume["since_unix_seconds"]
         )
         if not added:

@@ -11,8 +11,9 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.jobs.hook import has_unfinished_training, read_reports
 from esnode.jobs.hook.esnode_hook.environment import AVOIDS_LINKS
+from esnode.jobs.hook.esnode_hook.record_fields import has_unfinished_training
+from esnode.jobs.hook.status import read_reports
 from tests.support.builders.training_scripts import generate
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.slow_cases import seeds

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from esnode.jobs.hook import STATE_FOLDER, read_status
+from esnode.jobs.hook.esnode_hook.formats import STATE_FOLDER
+from esnode.jobs.hook.status import read_status
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.third_party.slurm import SEARCH_PATH, slurm_cluster
 from tests.support.harness.training.hooked_jobs import TIMEOUT_SECONDS, Attempt

@@ -8,7 +8,8 @@ import tempfile
 
 import pytest
 
-from esnode.jobs.hook import STATE_FOLDER, install
+from esnode.jobs.hook.esnode_hook.formats import STATE_FOLDER
+from esnode.jobs.hook.installation import install
 from tests.support.harness.cluster import netns
 from tests.support.harness.training.hooked_jobs import Attempt
 from tests.support.harness.training.training_programs import (

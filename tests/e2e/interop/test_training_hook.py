@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from esnode.jobs.hook import state_folder
+from esnode.jobs.hook.esnode_hook import state_folder
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob
 from tests.support.harness.training.training_programs import (

@@ -12,7 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from esnode.jobs.hook import STATE_FOLDER, install, read_status
+from esnode.jobs.hook.esnode_hook.formats import STATE_FOLDER
+from esnode.jobs.hook.installation import install
+from esnode.jobs.hook.status import read_status
 from tests.support.harness.agent.agents import clean_environment, run_esnode
 from tests.support.harness.training.hooked_jobs import Attempt, process_tree
 from tests.support.harness.training.training_programs import (

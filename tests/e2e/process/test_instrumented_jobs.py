@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import psutil
 import pytest
 
-from esnode.jobs.hook import read_status
+from esnode.jobs.hook.status import read_status
 from tests.support.builders.stateful_scripts import StatefulScript
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.migration_racks import MovingRack

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from esnode.jobs.hook import hook_environment, install
+from esnode.jobs.hook.esnode_hook.environment import hook_environment
+from esnode.jobs.hook.installation import install
 from esnode.jobs.hook.step_reports import StepReceiver
 from tests.support.harness.agent.agents import (
     REPOSITORY,

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from cluster.base.structs import replace
-from esnode.jobs.hook import STATE_FOLDER, read_reports
-from esnode.jobs.hook.esnode_hook.formats import RESUME_SCHEMA
+from esnode.jobs.hook.esnode_hook.formats import RESUME_SCHEMA, STATE_FOLDER
+from esnode.jobs.hook.status import read_reports
 from esnode.jobs.model.records import Result
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.job_processes import bench

@@ -37,7 +37,7 @@ from esnode.jobs.cluster.recovery.backups import (
 )
 from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
 from esnode.jobs.cluster.recovery.stranded import stranded_jobs
-from esnode.jobs.hook import state_folder
+from esnode.jobs.hook.esnode_hook import state_folder
 from esnode.jobs.migration.admission import FILES_SECONDS, JobAdmission
 from esnode.jobs.migration.job_wire import decode_job
 from esnode.jobs.model.crashes import CRASHES_MAX

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from . import bash_shield, bash_traps, process_reports, process_tree, shell_pipes
 from .messages import describe, log
+from .process_roles import is_log_filter
 from .request_file import write_request
 from .shell_choice import shells_to_suspend
 from .signal_shield import PASSING_FILE, RUNNING_ON_FILE, SAVING_FILE
@@ -160,18 +161,18 @@ class Supervisor:
 
     def _end_leftovers(self) -> None:
         """End launchers and shells, which have nothing left to save."""
-        leftovers = process_tree.descendants()
+        leftovers = list(process_tree.descendants())
         if not leftovers:  # this system may lack /proc
             self._signal_command(signal.SIGTERM)
         for pid in leftovers:
             # Without its `tee`, a trap would die of SIGPIPE at its first output.
-            if not process_tree.is_log_filter(pid):
+            if not is_log_filter(pid):
                 process_tree.send_signal([pid], bash_traps.signal_to_stop(pid))
         process_tree.send_signal(leftovers[::-1], signal.SIGCONT)
         self._wait_for_leftovers()
 
         self._signal_command(signal.SIGKILL)
-        process_tree.send_signal(process_tree.descendants(), signal.SIGKILL)
+        process_tree.send_signal(list(process_tree.descendants()), signal.SIGKILL)
         self._wait_for_leftovers()
 
     def _wait_for_leftovers(self) -> None:

@@ -19,13 +19,13 @@ import msgspec
 
 from cluster.base.files import replace_file
 from esnode.base.clock import monotonic_seconds
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
+from esnode.jobs.hook.esnode_hook.process_roles import ProcessRoles
 from esnode.jobs.process import processes
 from esnode.jobs.process.adapters import AdapterFailed, StartRefused
 from esnode.jobs.process.containers.arguments import AGENT_LABEL, JOB_LABEL
 from esnode.jobs.process.containers.client import EngineClient, EngineFailed
 from esnode.jobs.process.signal_handlers import JobProcess, flatten, subtree
-from esnode.jobs.supervisor.processes import EnvironmentReader
-from esnode.jobs.supervisor.roles import ProcessRoles
 
 RECORD_FILE = "container.json"
 _ENDED_STATES = ("exited", "dead", "stopped")

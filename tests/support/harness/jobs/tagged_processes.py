@@ -1,7 +1,7 @@
 """Finds the processes of jobs by the tag in their environment."""
 
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.process.processes import PROC, scan_tagged
-from esnode.jobs.supervisor.processes import EnvironmentReader
 
 
 def find_tagged(proc=PROC):

@@ -11,7 +11,7 @@ import sys
 
 import psutil
 
-from esnode.jobs.hook import install
+from esnode.jobs.hook.installation import install
 from tests.support.harness.agent.agents import wait_until
 
 TRAINING = """

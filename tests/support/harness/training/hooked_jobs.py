@@ -17,13 +17,10 @@ from pathlib import Path
 
 import psutil
 
-from esnode.jobs.hook import (
-    HookStatus,
-    hook_environment,
-    install,
-    read_status,
-    write_request,
-)
+from esnode.jobs.hook.esnode_hook.environment import hook_environment
+from esnode.jobs.hook.esnode_hook.request_file import write_request
+from esnode.jobs.hook.installation import install
+from esnode.jobs.hook.status import HookStatus, read_status
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.training.training_programs import (
     PROGRAMS,

@@ -11,8 +11,9 @@ import sys
 
 import pytest
 
-from esnode.jobs.hook import hook_environment, install, write_request
-from esnode.jobs.hook.esnode_hook.request_file import Request, read_request
+from esnode.jobs.hook.esnode_hook.environment import hook_environment
+from esnode.jobs.hook.esnode_hook.request_file import Request, read_request, write_request
+from esnode.jobs.hook.installation import install
 
 
 @pytest.fixture

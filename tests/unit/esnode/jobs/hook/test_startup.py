@@ -8,7 +8,9 @@ import sys
 
 import pytest
 
-from esnode.jobs.hook import hook_environment, install, read_status
+from esnode.jobs.hook.esnode_hook.environment import hook_environment
+from esnode.jobs.hook.installation import install
+from esnode.jobs.hook.status import read_status
 
 
 @pytest.fixture

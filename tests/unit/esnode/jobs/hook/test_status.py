@@ -9,9 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from esnode.jobs.hook import HookStatus, read_status
 from esnode.jobs.hook.esnode_hook.formats import job_folder_name
-from esnode.jobs.hook.status import STATUS_BYTES_MAX, TEXT_CHARACTERS_MAX, parse_status
+from esnode.jobs.hook.status import (
+    STATUS_BYTES_MAX,
+    TEXT_CHARACTERS_MAX,
+    HookStatus,
+    parse_status,
+    read_status,
+)
 
 FIELDS = {
     "attempt": 2,

@@ -12,11 +12,11 @@ import time
 
 import pytest
 
+from esnode.jobs.hook.esnode_hook import process_environments
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.process import processes
 from esnode.jobs.process.cgroups import Cgroups
 from esnode.jobs.process.leftovers import JobEpochs, LeftoverProcesses
-from esnode.jobs.supervisor import processes as by_supervisor
-from esnode.jobs.supervisor.processes import EnvironmentReader
 from tests.support.builders.job_records import JOB
 from tests.support.harness.agent.agents import wait_until
 
@@ -27,7 +27,7 @@ RUNS = JobEpochs(job=JOB, highest=2)
 @pytest.fixture
 def proc(tmp_path, monkeypatch):
     """Yield a fake `/proc` with a job's processes 7, 8 and 9, of which 8 hangs."""
-    monkeypatch.setattr(by_supervisor, "SILENT_SECONDS", 0.05)
+    monkeypatch.setattr(process_environments, "SILENT_SECONDS", 0.05)
     folder = tmp_path / "proc"
     for pid in (7, 8, 9):
         (folder / str(pid)).mkdir(parents=True)
@@ -106,7 +106,7 @@ def test_scan_reads_inline_when_no_thread_can_start(proc, monkeypatch):
     def none_left(*_):
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(by_supervisor._thread, "start_new_thread", none_left)
+    monkeypatch.setattr(process_environments._thread, "start_new_thread", none_left)
 
     answers, left_out = EnvironmentReader().read([7, 9], str(proc))
 
@@ -180,20 +180,20 @@ def test_process_answering_after_the_scan_is_still_uncertain(proc, tmp_path, mon
 
 
 def test_process_that_forks_and_exits_is_found_through_its_child(proc, monkeypatch):
-    read = by_supervisor.environment_of
+    read = process_environments.environment_of
 
     def fork_away(pid, folder):
         if pid == 7 and (proc / "7").exists():
             (proc / "7").rename(proc / "10")
         return read(pid, folder)
 
-    monkeypatch.setattr(by_supervisor, "environment_of", fork_away)
+    monkeypatch.setattr(process_environments, "environment_of", fork_away)
 
     assert found(proc, EnvironmentReader()) == [9, 10]
 
 
 def test_many_hung_processes_cost_one_timeout(proc, monkeypatch):
-    monkeypatch.setattr(by_supervisor, "SILENT_SECONDS", 0.5)
+    monkeypatch.setattr(process_environments, "SILENT_SECONDS", 0.5)
     for pid in range(20, 40):
         (proc / str(pid)).mkdir()
         (proc / str(pid) / "stat").write_text(STAT)
@@ -236,6 +236,6 @@ def test_unread_process_is_not_marked_hung(proc, monkeypatch):
         def start_new_thread(call, args):
             threading.Timer(0.2, call, args).start()
 
-    monkeypatch.setattr(by_supervisor, "_thread", LateThreads)
+    monkeypatch.setattr(process_environments, "_thread", LateThreads)
 
     assert found(proc, EnvironmentReader()) == [7, 9]

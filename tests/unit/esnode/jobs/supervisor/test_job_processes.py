@@ -9,9 +9,10 @@ import sys
 
 import pytest
 
+from esnode.jobs.hook.esnode_hook import process_environments, process_tree
+from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.process import processes
 from esnode.jobs.supervisor import processes as seen_by_supervisor
-from esnode.jobs.supervisor.processes import EnvironmentReader
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.tagged_processes import find_tagged
 
@@ -99,7 +100,7 @@ def test_zombie_process_counts_as_dead(sleeper):
     os.waitid(os.P_PID, sleeper.pid, os.WEXITED | os.WNOWAIT)
 
     assert not processes.is_alive(sleeper.pid, ticks)
-    assert seen_by_supervisor.start_ticks(sleeper.pid) == 0
+    assert process_tree.start_ticks(sleeper.pid) == 0
 
 
 @pytest.mark.skipif(os.uname().machine != "x86_64", reason="the number of a system call")
@@ -116,7 +117,7 @@ def test_a_process_whose_first_thread_has_ended_lives_while_another_does():
         wait_until(lambda: letter() == "Z", seconds=5, why="the end of its first thread")
         try:
             assert processes.start_ticks(process.pid) is not None
-            assert seen_by_supervisor.start_ticks(process.pid) > 0
+            assert process_tree.start_ticks(process.pid) > 0
         finally:
             process.kill()
 
@@ -194,9 +195,9 @@ def test_environment_read_is_retried_during_exec(tmp_path, monkeypatch):
     def go_on(seconds: float) -> None:
         (folder / "environ").write_bytes(b"ESNODE_JOB_ID=x\0")
 
-    monkeypatch.setattr(seen_by_supervisor.time, "sleep", go_on)
+    monkeypatch.setattr(process_environments.time, "sleep", go_on)
 
-    assert seen_by_supervisor.environment_of(7, str(tmp_path)) == b"ESNODE_JOB_ID=x\0"
+    assert process_environments.environment_of(7, str(tmp_path)) == b"ESNODE_JOB_ID=x\0"
 
 
 @pytest.mark.parametrize("bytes_before", [100, 1 << 16, 900_000])
@@ -229,7 +230,7 @@ def test_supervisor_finds_tagged_processes_except_later_epochs():
 
             wait_until(lambda: len(found()) == 2, seconds=5, why="both")
             assert sorted(found()) == sorted((first.pid, second.pid))
-            assert {first.pid, second.pid, third.pid} <= set(seen_by_supervisor.descendants())
+            assert {first.pid, second.pid, third.pid} <= set(process_tree.descendants())
         finally:
             for process in (first, second, third):
                 process.kill()

@@ -10,10 +10,15 @@ import sys
 
 import pytest
 
-from esnode.jobs.hook import hook_environment, install
 from esnode.jobs.hook.esnode_hook import formats, state_folder
-from esnode.jobs.hook.esnode_hook.environment import IN_PROCESS, SETS_HASH_SEED, job_hash_seed
+from esnode.jobs.hook.esnode_hook.environment import (
+    IN_PROCESS,
+    SETS_HASH_SEED,
+    hook_environment,
+    job_hash_seed,
+)
 from esnode.jobs.hook.esnode_hook.hash_seed import should_set_hash_seed
+from esnode.jobs.hook.installation import install
 
 DEFAULT = "export PYTHONHASHSEED=${PYTHONHASHSEED:-42}"
 JOB_SEED = job_hash_seed("job1")

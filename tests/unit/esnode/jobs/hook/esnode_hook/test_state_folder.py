@@ -3,7 +3,7 @@
 They are beside the checkpoint folder while the job runs, and move inside it when the job stops.
 """
 
-from esnode.jobs.hook import state_folder
+from esnode.jobs.hook.esnode_hook import state_folder
 
 
 def write(path, text=""):

@@ -9,12 +9,16 @@ ranks' process groups, and a DataLoader worker's exit raises an error in its tra
 that cannot block are read, apart from environments, which have their own timeout.
 """
 
+from __future__ import annotations
+
 import os
 import signal
-from collections.abc import Iterable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from esnode.jobs.supervisor.processes import EnvironmentReader
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from .process_environments import EnvironmentReader
 
 _SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh", "busybox")
 _LAUNCHERS = (
@@ -23,6 +27,7 @@ _LAUNCHERS = (
     "make", "xargs", "timeout", "tini", "docker-init", "catatonit", "dumb-init",
 )  # fmt: skip
 """Process names. PyTorch renames its launcher to `pt_elastic`."""
+_LOG_FILTERS = (b"tee", b"cat", b"ts", b"grep", b"sed", b"awk", b"logger", b"gzip")
 _WORKERS = ("pt_data_worker", "torch_shm_manag", "wandb-core")
 """Process names, which the kernel cuts to 15 characters."""
 _FILE_SYSTEMS = (
@@ -197,6 +202,16 @@ class ProcessRoles:
             ancestors.append(parent)
             parent = self._processes[parent].parent
         return ancestors
+
+
+def is_log_filter(pid: int) -> bool:
+    """Return whether a process only filters a pipe, and will exit when its writer does."""
+    try:
+        with open(f"/proc/{pid}/comm", "rb") as file:
+            name = file.read().strip()
+        return name in _LOG_FILTERS and os.readlink(f"/proc/{pid}/fd/0").startswith("pipe:")
+    except OSError:
+        return False
 
 
 def _serves_files(pid: int, process: _Process) -> bool:
