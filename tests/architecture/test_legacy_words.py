@@ -27,7 +27,7 @@ EXCEPTIONS = {
     "currency": r"documents|power/node/governor",
     "currencies": r"documents|tests/unit/esnode/cli",
     "last_heard_seconds": "",
-    "trouble": r"documents",
+    "trouble": r"documents|supervisor/state_file",
 }
 """The identifiers that may keep a legacy word: a pattern for the whole name, and one for the paths
 in which it is allowed.

@@ -57,6 +57,8 @@ class HookStatus:
     """How the running call would continue after a stop. A plain loop has no verdict."""
     verdict_reason: str | None = None
     is_first_rank: bool = True
+    can_await_stop: bool = False
+    """Whether the process can wait for its stop signal after a save. The hook of 0.12.0 cannot."""
     is_alive: bool | None = None
     """Whether the process runs. Known only for a report."""
 
@@ -132,6 +134,7 @@ def parse_status(content: bytes) -> HookStatus | None:
             verdict=verdict if (verdict := fields.get("verdict")) in formats.VERDICTS else None,
             verdict_reason=_text(fields.get("verdict_reason")),
             is_first_rank=fields.get("is_first_rank") is not False,
+            can_await_stop=fields.get("can_await_stop") is True,
         )
     except (ValueError, RecursionError):
         return None

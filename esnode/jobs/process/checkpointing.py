@@ -7,8 +7,8 @@ the state file of the job's supervisor process, and an *attempt* is one start of
 
 A request is persisted before it is sent, so an exit that follows is attributed to the request even
 if the agent restarts in between. One request is in flight, and all callers await it. The job's
-files are inspected, never changed. While a job saves for a stop, its wrapping shells are suspended;
-see `shell_hold`. Every call blocks.
+files are inspected, never changed. While a job saves for a stop, its scripts must not continue; see
+`shell_hold`. Every call blocks.
 """
 
 import contextlib
@@ -22,6 +22,7 @@ import msgspec
 
 from cluster.base.files import CredentialsError, replace_file
 from esnode.base.clock import monotonic_seconds, unix_seconds
+from esnode.jobs.hook.esnode_hook import shell_suspension
 from esnode.jobs.hook.esnode_hook.saved_files import LOG_FILE, saved_files
 from esnode.jobs.hook.status import HookStatus
 from esnode.jobs.model.job import Job
@@ -76,9 +77,14 @@ class _Request(msgspec.Struct, frozen=True, kw_only=True):
     at_monotonic_seconds: float | None = None
     """None if written by a version before 0.7.0."""
     hold: ShellHold | None = None
-    """The shells that were suspended for this request, until they are released."""
+    """The processes that are held for this request, until they are released."""
     have_savers_crashed: bool | None = None
     """How the signalled processes have exited, if their shell could not pass that on."""
+
+    @property
+    def awaits_stop(self) -> bool:
+        """Whether the hook's trainings wait for their stop signal after the save."""
+        return self.hold is not None and self.hold.awaits_stop
 
     def age_seconds(self, state: launch.SupervisorState | None = None) -> float:
         """Return the time until now, or until an ended attempt's exit, whatever the wall clock."""
@@ -159,8 +165,12 @@ class Checkpointer:
         if self._hook is None:
             return False
         self._hook.forget_dead_trainings()
-        if not any(status.state == "exited" or is_in_loop(status) for status in self._statuses()):
+        asked = [one for one in self._statuses() if one.state == "exited" or is_in_loop(one)]
+        if not asked:
             return False
+        # A training that has saved for an earlier request still waits, whatever this one is for.
+        is_for_stop = not keep_running or self._has_hook_exited()
+        can_await_stop = is_for_stop and all(status.can_await_stop for status in asked)
         tree = () if keep_running else self._tree(state)
         inner_pids = self._hook.training_pids()
         savers = [process.pid for process in flatten(tree) if process.inner_pid in inner_pids]
@@ -175,11 +185,13 @@ class Checkpointer:
             saved_before_unix_seconds=None,
             hook_request=f"{self._job.history.attempts}-{now:.6f}",
             keeps_running=keep_running,
-            hold=plan_hold(tree, savers, self._stop_signal),
+            hold=plan_hold(tree, savers, self._stop_signal, can_await_stop=can_await_stop),
         )
         self._begin(request)
         try:
-            self._hook.request(request.hook_request, then_exit=not keep_running)
+            self._hook.request(
+                request.hook_request, then_exit=not keep_running, awaits_stop=request.awaits_stop
+            )
         except OSError:  # a full state disk
             return False
         return True
@@ -200,13 +212,16 @@ class Checkpointer:
         self.failure = ""
         self._answered_unix_seconds = None
         if hold:
-            self._send(hold.shells, signal.SIGSTOP)
+            shell_suspension.suspend(dict(hold.shells), self._send_to_set)
             wait_until_suspended(hold)
 
     def _store(self, request: _Request, **changes: object) -> None:
         self._request = msgspec.structs.replace(request, **changes)
         with contextlib.suppress(CredentialsError):  # a full state disk must not prevent a save
             replace_file(self._folder / REQUEST_FILE, msgspec.json.encode(self._request))
+
+    def _send_to_set(self, processes: dict[int, int], number: int) -> None:
+        self._send(tuple(processes.items()), signal.Signals(number))
 
     def _send(self, targets: Sequence[tuple[int, int]], number: signal.Signals) -> None:
         if self._container is None:
@@ -217,7 +232,7 @@ class Checkpointer:
 
     @property
     def holds_shells(self) -> bool:
-        """Whether shells of the job are suspended for a request."""
+        """Whether shells of the job are suspended for a request, or wait for a saved training."""
         return self._request is not None and self._request.hold is not None
 
     def abandon_stop(self, state: launch.SupervisorState | None) -> bool:
@@ -231,7 +246,8 @@ class Checkpointer:
         is_late = not 0 <= request.age_seconds() < self._spec.checkpoint_timeout_seconds
         if not (self.may_stop(state) or self.failure or is_late):
             return False
-        if request.hook_request and self._hook is not None:
+        # Without the request, a saved training would exit before its script has the stop signal.
+        if request.hook_request and self._hook is not None and not self._has_hook_exited():
             with contextlib.suppress(OSError):  # a late answer must not end the training
                 self._hook.withdraw_request()
         if self._have_savers_exited(request):
@@ -346,10 +362,11 @@ class Checkpointer:
             with contextlib.suppress(OSError):
                 self._hook.withdraw_request()
             return False
-        # A process that has saved for a stop is about to exit, unless its hook is that of 0.6.0.
         assert self._request is not None
+        # A process that has saved for a stop is about to exit, or to wait for its stop signal.
+        busy = ("training", "exited") if self._request.awaits_stop else ("training",)
         return self._request.keeps_running or not any(
-            status.is_alive and status.state == "training" for status in statuses
+            status.is_alive and status.state in busy for status in statuses
         )
 
     def outcome(self, state: launch.SupervisorState) -> CheckpointOutcome | None:

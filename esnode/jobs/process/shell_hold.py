@@ -1,11 +1,7 @@
-"""Finds the shells that must wait while a job saves a checkpoint for a stop.
+"""Finds the processes that are held while a job saves a checkpoint for a stop.
 
-A shell starts its next command as soon as its training process has saved and exited. That command
-would publish a half-trained model, or delete the checkpoint. So the agent suspends the shell with
-SIGSTOP before it requests the save, and the shell gets the stop signal after the save. An earlier
-stop signal would run the shell's EXIT trap during the save.
-
-A *saver* is a process that is asked to save. `make` and `xargs` count as shells here.
+After its save, a training with the hook waits for its stop signal. Any other program exits, so the
+shells above it are suspended; see `shell_suspension`. A *saver* is a process that is asked to save.
 """
 
 import os
@@ -16,10 +12,10 @@ from collections.abc import Collection, Iterator, Sequence
 import msgspec
 
 from esnode.base.clock import monotonic_seconds
+from esnode.jobs.hook.esnode_hook import shell_suspension
 from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.hook.esnode_hook.process_roles import ProcessRoles
-from esnode.jobs.hook.esnode_hook.shell_choice import shells_to_suspend
-from esnode.jobs.hook.esnode_hook.shell_pipes import enlarge_input_pipes
+from esnode.jobs.hook.esnode_hook.process_tree import stat_fields
 from esnode.jobs.process.processes import PROC
 from esnode.jobs.process.signal_handlers import JobProcess, flatten
 
@@ -38,33 +34,43 @@ class ShellHold(msgspec.Struct, frozen=True, kw_only=True):
     """Parents come first, so that no shell sees its child as suspended."""
     ancestors: tuple[tuple[int, int], ...]
     """All processes above the savers, children first. `su` suspends itself with its shell."""
+    awaits_stop: bool = False
+    """The hook's trainings wait for their stop signal after the save."""
 
     def joined(self, other: "ShellHold") -> "ShellHold":
         """Return a hold that covers the processes of both."""
         return ShellHold(
             shells=tuple(dict.fromkeys((*self.shells, *other.shells))),
             ancestors=tuple(dict.fromkeys((*other.ancestors, *self.ancestors))),
+            awaits_stop=other.awaits_stop,
         )
 
 
 def plan_hold(
-    tree: Sequence[JobProcess], saver_pids: Collection[int], stop_signal: signal.Signals
+    tree: Sequence[JobProcess],
+    saver_pids: Collection[int],
+    stop_signal: signal.Signals,
+    *,
+    can_await_stop: bool = False,
 ) -> ShellHold | None:
-    """Return the hold for the shells above these savers; None if there is no such shell.
+    """Return the hold for these savers; None if nothing is held.
 
-    Other shells keep running, because they may feed the saver, filter its log, or do its save.
+    Only the shells above the savers are suspended. Others may feed a saver, filter its log, or do
+    its save.
     """
-    ancestors = list(_ancestors(tree, saver_pids))
-    roles = ProcessRoles((process.pid for process in ancestors), EnvironmentReader())
-    candidates = [process.pid for process in ancestors if roles.runs_next_command(process.pid)]
-    chosen = shells_to_suspend(candidates, saver_pids, stop_signal)
-    shells = tuple(
-        (process.pid, process.start_ticks) for process in ancestors if process.pid in chosen
+    ancestors = {process.pid: process.start_ticks for process in _ancestors(tree, saver_pids)}
+    roles = ProcessRoles([*ancestors, *saver_pids], EnvironmentReader())
+    shells = shell_suspension.shells_for_request(
+        roles, saver_pids, stop_signal, can_wait=can_await_stop
     )
+    if shells is None:
+        return ShellHold(shells=(), ancestors=(), awaits_stop=True)
     if not shells:
         return None
-    children_first = tuple((process.pid, process.start_ticks) for process in reversed(ancestors))
-    return ShellHold(shells=shells, ancestors=children_first)
+    return ShellHold(
+        shells=tuple((pid, ancestors[pid]) for pid in shells),
+        ancestors=tuple(reversed(ancestors.items())),
+    )
 
 
 def _ancestors(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> Iterator[JobProcess]:
@@ -81,9 +87,8 @@ def make_room_for_output(tree: Sequence[JobProcess]) -> None:
     That includes shells without a hold: the supervisor suspends them if the job saves on its stop
     signal.
     """
-    parents = [process.pid for process in flatten(tree) if process.children]
-    for pid in filter(ProcessRoles(parents, EnvironmentReader()).is_shell, parents):
-        enlarge_input_pipes(pid)
+    pids = [process.pid for process in flatten(tree)]
+    shell_suspension.make_room_for_output(ProcessRoles(pids, EnvironmentReader()))
 
 
 def wait_until_suspended(hold: ShellHold) -> None:
@@ -130,8 +135,5 @@ def _zombie_exit_code(pid: int, ticks: int) -> int | None:
 
 def _stat_fields(pid: int, ticks: int) -> list[bytes] | None:
     """Return the fields of /proc/PID/stat after the name; None if the process is gone."""
-    try:
-        fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
-        return fields if int(fields[_START_TICKS]) == ticks else None
-    except (OSError, IndexError, ValueError):
-        return None
+    fields = stat_fields(pid, str(PROC))
+    return fields if len(fields) > _START_TICKS and int(fields[_START_TICKS]) == ticks else None

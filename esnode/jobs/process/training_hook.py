@@ -72,10 +72,10 @@ class TrainingHook:
             avoids_links=not self._spec.workdir,
         )
 
-    def request(self, request_id: str, *, then_exit: bool) -> None:
+    def request(self, request_id: str, *, then_exit: bool, awaits_stop: bool) -> None:
         """Ask for a save at the next step. Raises `OSError`."""
         path = self._folder / REQUEST_FILE
-        write_request(path, request_id=request_id, then_exit=then_exit)
+        write_request(path, request_id=request_id, then_exit=then_exit, awaits_stop=awaits_stop)
 
     def withdraw_request(self) -> None:
         """Remove the request, so that no process acts on it later. Raises `OSError`."""

@@ -11,8 +11,6 @@ Invariant: an attempt ends only when no process remains, and the exit is persist
 supervisor exits.
 """
 
-import errno
-import json
 import os
 import select
 import signal
@@ -23,8 +21,20 @@ from esnode.base.oom import OOM_WARNING, count_oom_kills
 from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.hook.esnode_hook.process_roles import ProcessRoles, is_log_filter
 from esnode.jobs.hook.esnode_hook.process_tree import ProcessSet, descendants, start_ticks
+from esnode.jobs.hook.esnode_hook.stop_order import StopOrder, order_in_job
+from esnode.jobs.hook.esnode_hook.stop_sequence import POLL_SECONDS, StopSequence
 from esnode.jobs.supervisor import requests as _requests
 from esnode.jobs.supervisor.abandoned import describe_abandoned, process_name
+from esnode.jobs.supervisor.attempt import (
+    STEPS_WITH_PROCESSES,
+    Attempt,
+    Command,
+    Effect,
+    Event,
+    Reason,
+    Step,
+    advance,
+)
 from esnode.jobs.supervisor.container_memory import ContainerMemory
 from esnode.jobs.supervisor.interactive import InteractiveTerminal
 from esnode.jobs.supervisor.output import RotatingLog
@@ -37,14 +47,21 @@ from esnode.jobs.supervisor.processes import (
 )
 from esnode.jobs.supervisor.session import run_session
 from esnode.jobs.supervisor.spawn import exec_job
+from esnode.jobs.supervisor.state_file import (
+    STATE_SCHEMA,
+    ExitRecord,
+    StateDocument,
+    allocate_exit_file,
+    write_state,
+)
 from esnode.jobs.supervisor.system_state import is_system_stopping
 from esnode.jobs.supervisor.terminal import open_output
 
-STATE_SCHEMA = "esnode.job_state/1"
 FENCE_SECONDS = 2.0
 RETRY_SECONDS = 1.0
 KILL_AGAIN_SECONDS = 0.5
-_SAVERS_POLL_SECONDS = 0.05
+_HELPERS_GRACE_RATIO = 0.5
+"""The part of the grace period for which a program's descendants wait for the program's exit."""
 _LINGER_SECONDS = 0.25
 """After the command's own exit, processes that are ending anyway get this long to do so."""
 KEEP_OUTPUT_SECONDS = 10.0
@@ -63,10 +80,6 @@ _SHUTDOWN_CODES = (-signal.SIGTERM, -signal.SIGHUP, 128 + signal.SIGTERM, 128 + 
 READ_BYTES = 65536
 LAST_READS_MAX = 64
 """Exceeds pipe capacity; bounds the final read if an outside process keeps writing."""
-_STATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC
-_EXIT_FILE = ".state.exit"
-"""Allocated before the job starts, so that its exit can be written on a full disk."""
-_EXIT_FILE_BYTES = 4096
 _NOT_LOGGED = b"esnode: the output of an interactive job goes to its terminal, and is not logged\n"
 
 
@@ -82,13 +95,9 @@ def read_fence() -> int:
 class JobSupervisor:
     """Supervises one job, in a single thread.
 
-    `run` waits for signals, output and timers. Each `*_at` attribute is a timer on the monotonic
-    clock, and `run_due_timers` runs those that are due. `state` is the content of `state.json`,
-    which the agent reads. Its phase goes from ``starting`` to ``running``, perhaps ``stopping``,
-    and then ``ended``, or ``waiting`` for a restart.
-
-    A stop goes through `end`, `send_stop_signal` (the stop signal), and `kill` after the grace
-    period. Once `finish_if_no_process_remains` finds no process, `record_end` records the exit.
+    `run` waits for signals, output and timers, and reports each as an event to `handle`. The state
+    machine in `attempt` decides, and the methods in `_effects` carry its decisions out. Each `*_at`
+    attribute is a timer on the monotonic clock. `state` is the content of the state file.
     """
 
     def __init__(self, launch: dict[str, Any]) -> None:
@@ -99,12 +108,13 @@ class JobSupervisor:
         if launch.get("files"):
             from esnode.jobs.supervisor import submitted_files as _submitted_files  # noqa: F401  # likewise
         self.epoch = int(launch["epoch"])
+        self.attempt = Attempt()
         self.output = RotatingLog(launch)
         self.cgroup = Cgroup(launch)
         self.environments = EnvironmentReader()
         self.main_pid = 0
-        self.status: int | None = None
-        """The wait status of the main process; None while it runs."""
+        self.exit_code: int | None = None
+        """Of the main process, negative for a signal; None unless it has exited."""
         self.pipe = -1
         """The job's stdout and stderr."""
         self._terminal: InteractiveTerminal | None = None
@@ -114,15 +124,11 @@ class JobSupervisor:
         self.stop_signal = signal.Signals["SIG" + launch["stop"]["signal"]]
         self.grace_seconds = float(launch["stop"]["grace_seconds"])
         self.restart = dict(launch["restart"])
-        self.stop_reason = ""
-        """``exited``, ``stopped``, ``killed``, ``fenced`` or ``refused``; empty while running."""
         self.start_error = ""
-        self.kill_at: float | None = None
-        self._linger_until: float | None = None
-        """When to stop the processes that have outlived the command."""
-        self._deferred: dict[tuple[int, int], ProcessSet] = {}
-        """Processes that get the stop signal later, each with the processes that it awaits."""
-        self.restart_at: float | None = None
+        self.step_due_at: float | None = None
+        """The timer of the attempt's present step."""
+        self._sequence: StopSequence | None = None
+        self._release_helpers_at: float | None = None
         self.time_up_at: float | None = None
         """When to stop the job for its time limit, if the agent has not done so."""
         self._launched_at = monotonic_seconds()
@@ -135,13 +141,10 @@ class JobSupervisor:
         self._earlier_oom_kills = 0
         """Before the last start of the command. A restart repeats the killed process's work."""
         self._container_memory: ContainerMemory | None = None
-        self._settled_at: float | None = None
-        """When an exit counts as the job's own, unless a shutdown shows until then."""
-        self._is_restart_refused = False
         self._wake_fd = -1
         self.began = 0.0
         """When the main process last started."""
-        self.restarts = 0
+        self._starts_count = 0
         self.failures = 0
         """The consecutive restarts that count towards the limit and the backoff."""
         self.fence_at = 0.0
@@ -150,13 +153,13 @@ class JobSupervisor:
         """When to retry a failed state write."""
         self.kept_at = 0.0
         """When the state was last written."""
-        self.state: dict[str, Any] = {
+        self.state: StateDocument = {
             "schema": STATE_SCHEMA,
             "job": launch["job"],
             "epoch": self.epoch,
             "attempt": launch["attempt"],
             "phase": "starting",
-            "supervisor": None,
+            "supervisor": {"pid": 0, "start_ticks": 0, "boot_id": ""},
             "main": None,
             "started_at": None,
             "started_monotonic_seconds": monotonic_seconds(),
@@ -170,6 +173,26 @@ class JobSupervisor:
             "has_oom_kill": False,
             "abandoned": "",
         }
+        self._effects = {
+            Effect.PERSIST: self.persist,
+            Effect.START_COMMAND: self._start_command,
+            Effect.LINGER: lambda: self._set_timer(_LINGER_SECONDS),
+            Effect.SEND_STOP_SIGNAL: self._send_stop_signal,
+            Effect.KILL: self.kill,
+            Effect.SETTLE: self._settle,
+            Effect.SETTLE_NOW: lambda: self._set_timer(0.0),
+            Effect.BACK_OFF: self._back_off,
+            Effect.RECORD_END: self._record_end,
+        }
+
+    def handle(self, event: Event) -> None:
+        """Let the state machine decide, and carry out its decision."""
+        self.attempt, effects = advance(self.attempt, event)
+        for effect in effects:
+            self._effects[effect]()
+
+    def _set_timer(self, seconds: float) -> None:
+        self.step_due_at = monotonic_seconds() + seconds
 
     def run(self) -> None:
         """Start the job and supervise it until its exit is persisted."""
@@ -186,23 +209,23 @@ class JobSupervisor:
         for ignored in (signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
             signal.signal(ignored, signal.SIG_IGN)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        _allocate_exit_file()
+        allocate_exit_file()
         if self.launch.get("interactive"):
             self._open_terminal()
         else:
-            self.begin()
-        while not (self.state["phase"] == "ended" and self.persist_at is None):
+            self.handle(Event.START)
+        while not (self.attempt.step is Step.ENDED and self.persist_at is None):
             streams = [fd for fd in (self._wake_fd, self.exec_error_fd, self.pipe) if fd >= 0]
             writers = []
             if self._terminal:
-                streams += self._terminal.readers(is_stopping=bool(self.stop_reason))
+                streams += self._terminal.readers(is_stopping=bool(self.attempt.reason))
                 writers = self._terminal.writers()
             ready, _, _ = select.select(streams, writers, [], self.wait_seconds())
             self._handle_signals()
             if self._terminal:
                 self._serve_terminal(self._terminal, ready)
             if self.exec_error_fd in ready:
-                self.started()
+                self._read_exec_result()
             if self.pipe in ready:
                 self.read_output()
             self.reap()
@@ -213,35 +236,26 @@ class JobSupervisor:
         try:
             self._terminal = InteractiveTerminal(self.launch)
         except OSError as error:
-            self.stop_reason = "refused"
             self.start_error = f"opening a terminal: {error.strerror}"
-            self.record_end(None)
+            self.handle(Event.START_FAILED)
             return
         self.output.write(_NOT_LOGGED)
-        self.state["phase"] = "waiting"
-        self.persist()
+        self.handle(Event.TERMINAL_OPENED)
 
     def _serve_terminal(self, terminal: InteractiveTerminal, ready: list[int]) -> None:
         terminal.serve(ready)
-        if terminal.is_abandoned and not self.stop_reason:
-            self.end("stopped")
-        elif self.state["phase"] == "waiting" and terminal.environment is not None:
+        if terminal.is_abandoned and not self.attempt.reason:
+            self.handle(Event.STOP)
+        elif self.attempt.step is Step.AWAITING_CLIENT and terminal.environment is not None:
             self.launch["environment"] = terminal.environment | self.launch["environment"]
-            self.begin()
+            self.handle(Event.START)
 
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
-        due = [
-            self.fence_at,
-            self.kill_at,
-            self._linger_until,
-            self.restart_at,
-            self.persist_at,
-            self.time_up_at,
-            self._settled_at,
-        ]
+        due = [self.fence_at, self.step_due_at, self.persist_at, self.time_up_at]
         seconds = max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
-        return min(seconds, _SAVERS_POLL_SECONDS) if self._deferred else seconds
+        is_polling = self._sequence is not None and self._sequence.is_pending
+        return min(seconds, POLL_SECONDS) if is_polling else seconds
 
     def _handle_signals(self) -> None:
         """Handle the signals that have arrived."""
@@ -254,15 +268,10 @@ class JobSupervisor:
 
     def handle_signal(self, number: int) -> None:
         """Handle a signal sent to the supervisor."""
-        has_exited = self.stop_reason == "exited" and self.status is not None
-        if number == signal.SIGTERM and has_exited and os.path.exists("stop-request"):
-            self._is_restart_refused = True  # the agent's stop came too late to change the outcome
-        elif number == signal.SIGTERM:
-            self.end("stopped")
-        elif number == signal.SIGQUIT and self._settled_at is not None:
-            self._settled_at = monotonic_seconds()  # nothing is left to kill
+        if number == signal.SIGTERM:
+            self.handle(Event.AGENT_STOP if os.path.exists("stop-request") else Event.STOP)
         elif number == signal.SIGQUIT:
-            self.end("killed")
+            self.handle(Event.KILL)
         elif number == signal.SIGUSR1:
             self.fence_at = 0.0
 
@@ -275,7 +284,7 @@ class JobSupervisor:
         if now >= self.fence_at:
             self.fence_at = now + FENCE_SECONDS
             if read_fence() > self.epoch:
-                self.end("fenced")
+                self.handle(Event.FENCE)
             has_output = self.state["output_bytes_total"] != self.output.written_total
             if now - self.kept_at >= (KEEP_OUTPUT_SECONDS if has_output else _HEARTBEAT_SECONDS):
                 self.persist()
@@ -285,31 +294,24 @@ class JobSupervisor:
             self._follow_time_limit()  # it may have been extended a moment ago
         if self.time_up_at is not None and now >= self.time_up_at:
             self.time_up_at = None
-            has_exited = self.status is not None  # its leftover processes are being stopped
-            # The time limit ends a job that still runs, or that would be restarted.
-            if not has_exited or self.wants_restart(os.waitstatus_to_exitcode(self.status or 0)):
-                self.state["is_time_up"] = True
-                self.end("stopped")
-        if self._linger_until is not None and now >= self._linger_until:
-            self._linger_until = None
-            if self.kill_at is None:
-                self.send_stop_signal()
-        self._signal_deferred()
-        if self.kill_at is not None and now >= self.kill_at:
-            self.kill()
-        if self.restart_at is not None and now >= self.restart_at:
-            self.restart_at = None
-            self.restarts += 1
-            # Before a restart, check again that the job may still run here.
-            if read_fence() > self.epoch:
-                self.stop_reason = "fenced"
-                self.record_end(None)
-            elif is_system_stopping():
-                self.end("stopped")
-            else:
-                self.begin()
+            self.handle(Event.TIME_UP)
+        self._continue_stop(now)
+        if self.step_due_at is not None and now >= self.step_due_at:
+            self._finish_step()
         if self.persist_at is not None and now >= self.persist_at:
             self.persist()
+
+    def _finish_step(self) -> None:
+        """Report the step's timer, after a last look for events that would change the outcome."""
+        step = self.attempt.step
+        if step is Step.BACKING_OFF and read_fence() > self.epoch:
+            self.handle(Event.FENCE)
+        if step in (Step.SETTLING, Step.BACKING_OFF):
+            if is_system_stopping():
+                self.handle(Event.STOP)
+            self._handle_signals()
+        self.step_due_at = None
+        self.handle(Event.TIMER)
 
     def _follow_time_limit(self) -> None:
         seconds = _requests.stop_after_seconds(self.launch)
@@ -319,8 +321,9 @@ class JobSupervisor:
 
     def _start_sessions(self) -> None:
         """Fork a process for each `job exec`, so that no session can block or crash this loop."""
-        is_running = self.state["phase"] == "running" and not self.stop_reason
-        while is_running and len(self._session_pids) < _requests.SESSIONS_MAX:
+        while (
+            self.attempt.step is Step.RUNNING and len(self._session_pids) < _requests.SESSIONS_MAX
+        ):
             try:
                 if (request := _requests.take_session()) is None:
                     return
@@ -328,22 +331,18 @@ class JobSupervisor:
             except OSError:  # the client reports a session that does not open
                 return
 
-    def begin(self) -> None:
+    def _start_command(self) -> None:
         """Start the job's main process."""
-        self.status = None
-        self.stop_reason = ""
-        self.kill_at = None
         self._abandoned = {}
         self._earlier_oom_kills = count_oom_kills(self.cgroup.paths)
-        self.state.update(has_oom_kill=False, abandoned="")
+        self.state.update({"has_oom_kill": False, "abandoned": ""})
         if self.launch["stop"].get("is_signalled_by_agent"):  # the command runs a container
             self._container_memory = ContainerMemory(self.launch["job"])
         try:
             pid = self.fork()
         except OSError as error:
-            self.stop_reason = "refused"
             self.start_error = str(error.strerror)
-            self.record_end(None)
+            self.handle(Event.START_FAILED)
             return
         if resume := self.launch.get("resume"):
             resume["has_started"] = True
@@ -351,12 +350,9 @@ class JobSupervisor:
             self._container_memory.start()
         self.main_pid = pid
         self.began = monotonic_seconds()
-        self.state.update(
-            phase="starting",
-            main={"pid": pid, "start_ticks": start_ticks(pid)},
-            started_at=unix_seconds(),
-            restarts=self.restarts,
-        )
+        self.state["main"] = {"pid": pid, "start_ticks": start_ticks(pid)}
+        self.state.update({"started_at": unix_seconds(), "restarts": self._starts_count})
+        self._starts_count += 1
         self.persist()
 
     def fork(self) -> int:
@@ -378,35 +374,11 @@ class JobSupervisor:
             os.close(error_write_fd)
         return pid
 
-    def started(self) -> None:
-        """Handle the result of the child's exec."""
-        error = os.read(self.exec_error_fd, 4096).decode(errors="replace")
+    def _read_exec_result(self) -> None:
+        self.start_error = os.read(self.exec_error_fd, 4096).decode(errors="replace")
         os.close(self.exec_error_fd)
         self.exec_error_fd = -1
-        if error:
-            self.stop_reason = "refused"
-            self.start_error = error
-        elif self.state["phase"] == "starting":
-            self.state["phase"] = "running"
-            self.persist()
-
-    def end(self, how: str) -> None:
-        """Stop the job gracefully if `how` is "stopped"; otherwise kill it."""
-        if self.state["phase"] == "ended" or self.stop_reason in ("killed", "fenced"):
-            return
-        if self.state["phase"] == "waiting":
-            self.restart_at = None
-            self.stop_reason = how
-            self.record_end(None)
-            return
-        is_first = not self.stop_reason
-        self.stop_reason = how
-        if how != "stopped":
-            self.kill_at = monotonic_seconds()
-        elif is_first:
-            self.state["phase"] = "stopping"
-            self.persist()
-            self.send_stop_signal()
+        self.handle(Event.EXEC_FAILED if self.start_error else Event.EXECUTED)
 
     def find_by_cgroup_and_ancestry(self) -> ProcessSet:
         """Find the job's processes by cgroup and ancestry, which cannot hang.
@@ -427,39 +399,49 @@ class JobSupervisor:
         uid = int(launch["uid"])
         return tagged_processes(job, self.epoch, uid, self.environments, near)
 
-    def send_stop_signal(self) -> None:
-        """Send the stop signal, then start the grace period.
+    def _send_stop_signal(self) -> None:
+        """Begin the stop sequence, then start the grace period.
 
-        The launchers and workers of a process that may save get the signal after its exit. A
-        process that starts after the signal is part of the clean-up, and gets only the final kill.
+        A process that starts after the signal is part of the clean-up, and gets only the final
+        kill.
         """
-        if self.launch["stop"].get("is_signalled_by_agent") and not self.state.get("is_time_up"):
-            # A container's client would repeat the signal, or exit before its container.
-            self.kill_at = monotonic_seconds() + self.grace_seconds
+        # A container's client would repeat the agent's signal, or exit before its container.
+        if self.attempt.is_time_up or not self.launch["stop"].get("is_signalled_by_agent"):
+            near = self.find_by_cgroup_and_ancestry()
+            earlier_pids = all_pids()
+            self._note_abandoned(near)
+            self._sequence = StopSequence(
+                self.stop_signal,
+                self._stop_order,
+                signal_each,
+                self.environments,
+                has_terminal=self._terminal is not None,
+            )
+            self._sequence.begin(near)
+            # This search comes after the first signals, because a hung process delays it.
+            further = self.find_by_environment(near)
+            self._note_abandoned(further)
+            self._sequence.begin({pid: further[pid] for pid in further if pid in earlier_pids})
+        self._release_helpers_at = monotonic_seconds() + _HELPERS_GRACE_RATIO * self.grace_seconds
+        self._set_timer(self.grace_seconds)
+
+    def _stop_order(self, processes: ProcessSet) -> StopOrder:
+        return order_in_job(ProcessRoles(processes, self.environments), self.stop_signal)
+
+    def _continue_stop(self, now: float) -> None:
+        if self._sequence is None:
             return
-        near = self.find_by_cgroup_and_ancestry()
-        roles = ProcessRoles(near, self.environments)
-        deferred = roles.deferred(self.stop_signal)
-        for pid, savers in deferred.items():
-            self._deferred[pid, near[pid]] = {saver: near[saver] for saver in savers}
-        # A running shell would start its next command as soon as the saver exits.
-        if shells := {pid: near[pid] for pid in deferred if roles.runs_next_command(pid)}:
-            signal_each(shells, signal.SIGSTOP)
-        earlier_pids = all_pids()
-        self._note_abandoned(near)
-        self.ask({pid: ticks for pid, ticks in near.items() if pid not in deferred})
-        # This search comes after the first signals, because a hung process delays it.
-        further = self.find_by_environment(near)
-        self._note_abandoned(further)
-        self.ask({pid: ticks for pid, ticks in further.items() if pid in earlier_pids})
-        self.kill_at = monotonic_seconds() + self.grace_seconds
+        self._sequence.poll()
+        if self._release_helpers_at is not None and now >= self._release_helpers_at:
+            self._release_helpers_at = None
+            self._sequence.release_helpers()
 
     def _note_abandoned(self, found: ProcessSet, *, is_kill: bool = False) -> None:
         """Remember the processes that are about to be stopped, if the command has exited by itself.
 
         Helpers that end with the command anyway do not count, unless they have to be killed.
         """
-        if self.stop_reason != "exited":
+        if self.attempt.reason is not Reason.EXITED:
             return
         roles = ProcessRoles(found, self.environments)
         for pid in found:
@@ -473,38 +455,13 @@ class JobSupervisor:
             if (is_kill or not is_helper) and not is_session and (name := process_name(pid)):
                 self._abandoned[pid] = name
 
-    def _signal_deferred(self) -> None:
-        """Signal the processes whose savers have all exited."""
-        due = {
-            pid: ticks
-            for (pid, ticks), savers in self._deferred.items()
-            if all(start_ticks(saver) != started for saver, started in savers.items())
-        }
-        if due:
-            self.ask(due)
-        for process in due.items():
-            del self._deferred[process]
-
-    def ask(self, found: ProcessSet) -> None:
-        """Send the stop signal, and SIGCONT so that stopped processes can handle it."""
-        roles = ProcessRoles(found, self.environments)
-        for pid, ticks in found.items():
-            # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
-            if not is_log_filter(pid):
-                signal_each({pid: ticks}, roles.signal_to_stop(pid, self.stop_signal))
-        if self._terminal:  # an interactive shell ignores SIGTERM, but not a logout
-            shells = filter(roles.is_interactive_shell, found)
-            signal_each({pid: found[pid] for pid in shells}, signal.SIGHUP)
-        signal_each(found, signal.SIGCONT)
-
     def kill(self) -> None:
         """Kill all processes and schedule a repeat."""
-        if self.stop_reason == "stopped":
-            self.stop_reason = "killed"
-        if self.stop_reason == "exited":
+        self._sequence = None
+        if self.attempt.reason is Reason.EXITED:
             self._note_abandoned(self.find_by_cgroup_and_ancestry(), is_kill=True)
         kill_everyone(self.cgroup, self.find_processes)
-        self.kill_at = monotonic_seconds() + KILL_AGAIN_SECONDS
+        self._set_timer(KILL_AGAIN_SECONDS)
 
     def reap(self) -> None:
         """Reap exited children."""
@@ -512,110 +469,72 @@ class JobSupervisor:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
             except ChildProcessError:
-                self.finish_if_no_process_remains()
+                self._report_if_no_process_remains()
                 return
             if pid == 0:
                 return
             self._session_pids.discard(pid)
-            if pid == self.main_pid and self.status is None:
-                self.main_ended(status)
+            if pid == self.main_pid and self.exit_code is None:
+                self.command_exited(os.waitstatus_to_exitcode(status))
 
-    def main_ended(self, status: int) -> None:
-        """Record the main process's exit and stop the remaining processes."""
-        self.status = status
-        if not self.stop_reason:
-            self.stop_reason = "exited"
-            self._linger_until = monotonic_seconds() + _LINGER_SECONDS
-        elif self.kill_at is None:
-            self.send_stop_signal()
-
-    def finish_if_no_process_remains(self) -> None:
-        """Finish or restart once no children and no other job processes remain."""
-        if self.status is None or self.find_processes():
-            return  # remaining processes are killed after the grace period
-        if self.exec_error_fd >= 0:
-            self.started()
-        self.read_output(is_last=True)
-        status = self.status
-        self.kill_at = self._linger_until = None
-        code = os.waitstatus_to_exitcode(status)
-        if self._terminal:
-            self._terminal.finish(code, self.start_error)
-        if self.state["phase"] == "ended" or self._is_unsettled(code):
-            return
-        if self.stop_reason == "exited" and self.wants_restart(code):
-            if not self._is_restart_refused:
-                self.wait_for_restart(code)
-                return
-            self.stop_reason = "stopped"
-        self.record_end(code)
-
-    def _is_unsettled(self, code: int) -> bool:
-        """Return whether a shutdown may yet turn out to have caused the job's exit.
-
-        The first call starts the waiting period. Once that is over, this sets `stop_reason` to
-        ``stopped`` if the system is shutting down.
-        """
-        now = monotonic_seconds()
-        if self.stop_reason == "exited" and self._settled_at is None:
-            self._settled_at = now + self._settle_seconds(code)
-            self._release_resources(code)
-        if self.stop_reason == "exited" and now < (self._settled_at or 0.0):
-            return True
-        self._settled_at = None
-        if self.stop_reason == "exited" and is_system_stopping():
-            self.stop_reason = "stopped"
-        self._handle_signals()
-        return False
-
-    def _release_resources(self, code: int) -> None:
-        """Let the next job start during the wait, unless a restart or a shutdown is likely."""
-        if self.wants_restart(code) or code in _SHUTDOWN_CODES or is_system_stopping():
-            return
-        self.state.update(main=None, is_settling=True)
-        self.persist()
-
-    def _settle_seconds(self, code: int) -> float:
-        if self.wants_restart(code):
-            return 0.0  # SIGTERM during the backoff has the same effect
-        if code in _SHUTDOWN_CODES:
-            return _SETTLE_SECONDS
-        # A program that handles SIGTERM can exit with any code. Short jobs are delayed less.
-        ratio = 1.0 if self.launch.get("may_be_requeued") else _SETTLE_RATIO
-        return min(_SETTLE_SECONDS, ratio * (monotonic_seconds() - self.began))
-
-    def wants_restart(self, code: int) -> bool:
-        """Return whether the restart policy calls for a restart."""
+    def command_exited(self, code: int) -> None:
+        """Record the main process's exit, and apply the restart policy to it."""
+        self.exit_code = code
         policy = self.restart["policy"]
         if monotonic_seconds() - self.began >= float(self.restart["reset_after_seconds"]):
             self.failures = 0
         is_wanted = policy == "always" or (policy == "on-failure" and code != 0)
-        return is_wanted and self.failures < int(self.restart["maximum"])
+        wants_restart = is_wanted and self.failures < int(self.restart["maximum"])
+        self.handle(Event.COMMAND_WANTS_RESTART if wants_restart else Event.COMMAND_FINISHED)
 
-    def wait_for_restart(self, code: int) -> None:
+    def _report_if_no_process_remains(self) -> None:
+        """Call this once there are no children. Other processes are killed in due time."""
+        if self.attempt.step not in STEPS_WITH_PROCESSES or self.exit_code is None:
+            return
+        if self.find_processes():
+            return
+        if self.exec_error_fd >= 0:
+            self._read_exec_result()
+        self.read_output(is_last=True)
+        self._sequence = None
+        if self._terminal:
+            self._terminal.finish(self.exit_code, self.start_error)
+        self.handle(Event.ALL_EXITED)
+
+    def _settle(self) -> None:
+        """Wait in case a shutdown has caused the exit. The next job may usually start meanwhile."""
+        if self.attempt.command is not Command.FINISHED:
+            self._set_timer(0.0)  # SIGTERM during the backoff has the same effect
+        elif self.exit_code in _SHUTDOWN_CODES:
+            self._set_timer(_SETTLE_SECONDS)
+        else:
+            # A program that handles SIGTERM can exit with any code. Short jobs are delayed less.
+            ratio = 1.0 if self.launch.get("may_be_requeued") else _SETTLE_RATIO
+            self._set_timer(min(_SETTLE_SECONDS, ratio * (monotonic_seconds() - self.began)))
+            if not is_system_stopping():
+                self.state.update({"main": None, "is_settling": True})
+                self.persist()
+
+    def _back_off(self) -> None:
         """Schedule a restart with exponential backoff."""
         longest = float(self.restart["backoff_seconds_max"])
         pause = float(self.restart["backoff_seconds"]) * 2.0 ** min(self.failures, 30)
         self.failures += 1
-        self.restart_at = monotonic_seconds() + min(pause, longest)
-        self.status = None
+        self._set_timer(min(pause, longest))
         self._report_losses()
-        self.state.update(phase="waiting", main=None, exit=self.exit_of(code))
+        self.state.update({"main": None, "exit": self._exit_record()})
+        self.exit_code = None
         self.persist()
 
-    def record_end(self, code: int | None) -> None:
+    def _record_end(self) -> None:
         """Record that the job has ended and no process remains."""
+        self.step_due_at = None
         if self.state["phase"] != "waiting":  # else the last start is reported already
             self._report_losses()
         self.output.finish()
         self._note_time()
-        self.state.update(
-            phase="ended",
-            main=None,
-            ended_at=unix_seconds(),
-            exit=self.exit_of(code),
-            is_proved_empty=True,
-        )
+        self.state.update({"main": None, "exit": self._exit_record()})
+        self.state.update({"ended_at": unix_seconds(), "is_proved_empty": True})
         self.persist()
 
     def _report_losses(self) -> None:
@@ -625,7 +544,7 @@ class JobSupervisor:
             self._container_memory.close()
             has_oom_kill = has_oom_kill or self._container_memory.has_oom_kill
         abandoned = describe_abandoned(list(self._abandoned.values()))
-        self.state.update(has_oom_kill=has_oom_kill, abandoned=abandoned)
+        self.state.update({"has_oom_kill": has_oom_kill, "abandoned": abandoned})
         if has_oom_kill:
             self.output.write(f"esnode: {OOM_WARNING}\n".encode())
         if abandoned:
@@ -633,17 +552,18 @@ class JobSupervisor:
             self.output.write(f"esnode: the command exited, and {abandoned}. {advice}.\n".encode())
 
     def _note_time(self) -> None:
-        self.state.update(written_at=unix_seconds(), written_monotonic_seconds=monotonic_seconds())
+        self.state["written_at"] = unix_seconds()
+        self.state["written_monotonic_seconds"] = monotonic_seconds()
 
-    def exit_of(self, code: int | None) -> dict[str, Any]:
-        """Return the exit status for the state file."""
-        if self.stop_reason == "refused":  # older agents read the prefix of the reason
+    def _exit_record(self) -> ExitRecord:
+        code = self.exit_code
+        if self.attempt.reason is Reason.REFUSED:  # older agents read the prefix of the reason
             reason = f"cannot start: {self.start_error}"
             return {"code": None, "signal": None, "reason": reason, "start_error": self.start_error}
         return {
             "code": code if code is not None and code >= 0 else None,
             "signal": -code if code is not None and code < 0 else None,
-            "reason": self.stop_reason or "exited",
+            "reason": self.attempt.reason,
         }
 
     def read_output(self, *, is_last: bool = False) -> None:
@@ -667,27 +587,17 @@ class JobSupervisor:
 
     def persist(self) -> None:
         """Persist the state, retrying every second on failure."""
+        self.state["phase"] = self.attempt.phase
+        self.state["is_time_up"] = self.attempt.is_time_up
         self.state["output_bytes_total"] = self.output.written_total
         self.state["output_lost_bytes_total"] = self.output.lost_total
         self.state["trouble"] = self.output.error
         if self.state["ended_at"] is None:
             self._note_time()
-        data = json.dumps(self.state).encode()
         self.persist_at = None
         self.kept_at = monotonic_seconds()
-        temporary = _EXIT_FILE if self.state["phase"] == "ended" else ".state.new"
         try:
-            file = os.open(temporary, _STATE_FLAGS, 0o600)
-            try:
-                if os.write(file, data) < len(data):
-                    raise OSError(errno.ENOSPC, "the disk is full")
-                os.ftruncate(file, len(data))
-                os.fsync(file)
-            finally:
-                os.close(file)
-            os.replace(temporary, "state.json")
-            if self.state["phase"] == "ended":
-                _sync_folder()
+            write_state(self.state)
         except OSError:
             if os.stat(".").st_nlink:  # no retry if the job directory was deleted
                 self.persist_at = self.kept_at + RETRY_SECONDS
@@ -704,22 +614,3 @@ def _fork_session(launch: dict[str, Any], cgroup: Cgroup, folder: str, has_termi
             os._exit(0)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-
-
-def _allocate_exit_file() -> None:
-    try:
-        file = os.open(_EXIT_FILE, _STATE_FLAGS, 0o600)
-        try:
-            os.write(file, bytes(_EXIT_FILE_BYTES))
-        finally:
-            os.close(file)
-    except OSError:
-        return  # the exit is then written once the disk has space
-
-
-def _sync_folder() -> None:
-    folder = os.open(".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)

@@ -1,4 +1,4 @@
-"""Slurm signals every process of a step, including the script that `esnode instrument` runs.
+"""Some sites have Slurm signal every process, including the script that `esnode instrument` runs.
 
 The script's EXIT trap must still wait for the save, and must not take the stop for a success.
 """
@@ -11,10 +11,16 @@ import time
 import pytest
 
 from tests.support.harness.agent.agents import wait_until
-from tests.support.harness.jobs.wrapped_training import NEXT, is_suspended, under_esnode_instrument
+from tests.support.harness.jobs.wrapped_training import (
+    DEFAULT_SLURM,
+    NEXT,
+    SLURM_SIGNALS_ALL,
+    is_suspended,
+    slurm_variables,
+    under_esnode_instrument,
+)
 from tests.support.harness.training.hooked_jobs import process_tree
 
-SLURM = {"SLURM_JOB_ID": "7"}
 TRAP = """
 finish() { code=$?; echo $code >>code; sleep 0.2; cp -r out copy; [ $code != 0 ] || rm -r out; }
 trap finish EXIT
@@ -39,7 +45,9 @@ stop_signals = pytest.mark.parametrize(
 )
 
 
-def script_job(folder, text, **variables):
+def script_job(folder, text, config=SLURM_SIGNALS_ALL, **variables):
+    """`config` is what `scontrol` prints. An empty text means that there is no Slurm."""
+    variables |= {} if config == "" else slurm_variables(folder, config)
     (folder / "run.sh").write_text(text)
     (folder / "hang.sh").write_text("echo $$ >pid; exec sleep 280")
     return under_esnode_instrument(folder, 'exec bash run.sh "$@"', **variables)
@@ -58,7 +66,7 @@ def signal_as_slurm(process, number):
 @stop_signals
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_exit_trap_runs_after_the_save_and_sees_the_stop(tmp_path, name, number):
-    with script_job(tmp_path, TRAP + SCRIPTS[name], **SLURM) as process:
+    with script_job(tmp_path, TRAP + SCRIPTS[name]) as process:
         signal_as_slurm(process, number)
         assert "published" not in process.stdout.read()
 
@@ -71,7 +79,7 @@ def test_exit_trap_runs_after_the_save_and_sees_the_stop(tmp_path, name, number)
 def test_exit_trap_waits_for_the_save_if_the_signal_has_ended_a_subshell_first(tmp_path):
     (tmp_path / "slow").touch()
     (tmp_path / "tmp").mkdir()
-    variables = SLURM | {"TMPDIR": str(tmp_path / "tmp")}
+    variables = {"TMPDIR": str(tmp_path / "tmp")}
     with script_job(tmp_path, TRAP + SCRIPTS["subshell"], **variables) as process:
         launcher, script, subshell, _ = process_tree(process.pid)
         os.kill(script, signal.SIGSTOP)  # so that the launcher's speed does not matter
@@ -94,7 +102,7 @@ def test_exit_trap_waits_for_the_save_if_the_signal_has_ended_a_subshell_first(t
 @pytest.mark.parametrize("command", ['"$@"', PREPARATION], ids=["training", "preparation"])
 def test_exit_trap_survives_the_end_of_the_scripts_log_filter(tmp_path, command, number):
     text = f"exec > >(tee log) 2>&1; trap 'echo copying; touch copy' EXIT; {command}; :"
-    with script_job(tmp_path, text, **SLURM) as process:
+    with script_job(tmp_path, text) as process:
         wait_until(lambda: len(process_tree(process.pid)) >= 4, seconds=60, why="the command")
         signal_as_slurm(process, number)
         process.wait(timeout=100)
@@ -111,7 +119,7 @@ def test_exit_trap_survives_the_end_of_the_scripts_log_filter(tmp_path, command,
     ],
 )
 def test_script_that_manages_its_traps_keeps_them(tmp_path, lines):
-    with script_job(tmp_path, f"{lines}; {PREPARATION}; :", **SLURM) as process:
+    with script_job(tmp_path, f"{lines}; {PREPARATION}; :") as process:
         wait_for_preparation(process)
         signal_as_slurm(process, signal.SIGTERM)
         process.wait(timeout=100)
@@ -119,24 +127,51 @@ def test_script_that_manages_its_traps_keeps_them(tmp_path, lines):
     assert (tmp_path / "done").exists()
 
 
+@pytest.mark.parametrize("config", [DEFAULT_SLURM, SLURM_SIGNALS_ALL])
 @pytest.mark.parametrize("outer", ["", "trap : EXIT"], ids=["plain", "with a trap"])
-def test_exit_trap_of_an_inner_script_is_not_interrupted(tmp_path, outer):
-    (tmp_path / "inner.sh").write_text("""trap 'sleep 0.2; touch done' EXIT; "$@"; :""")
-    (tmp_path / "slow").touch()
-    with script_job(tmp_path, f'{outer}\nbash inner.sh "$@"; :', **SLURM) as process:
-        # The launcher suspends the scripts before Slurm's signal reaches them.
+def test_exit_trap_of_an_inner_script_is_not_interrupted(tmp_path, outer, config):
+    (tmp_path / "inner.sh").write_text("""trap 'sleep 0.2 && cp -r out copy' EXIT; "$@"; :""")
+    with script_job(tmp_path, f'{outer}\nbash inner.sh "$@"; :', config) as process:
         process.terminate()
-        assert process.stdout.readline() == "saving\n"
-        signal_as_slurm(process, signal.SIGTERM)
-        (tmp_path / "slow").unlink()
         process.wait(timeout=100)
 
-    assert (tmp_path / "done").exists()
+    assert (tmp_path / "copy/last.pt").exists()
+
+
+@pytest.mark.parametrize(
+    "config", [None, f"{DEFAULT_SLURM}\nSignalChildrenProcesses = yes"], ids=["unknown", "option"]
+)
+def test_script_is_shielded_if_slurm_may_signal_every_process(tmp_path, config):
+    with script_job(tmp_path, TRAP + SCRIPTS["next line"], config) as process:
+        signal_as_slurm(process, signal.SIGTERM)
+        process.wait(timeout=100)
+
+    assert (tmp_path / "code").read_text() == "143\n"
+    assert (tmp_path / "copy/last.pt").exists()
+
+
+def test_slurm_is_not_asked_about_a_script_without_an_exit_trap(tmp_path):
+    with script_job(tmp_path, "# trap finish EXIT\n" + SCRIPTS["next line"]):
+        assert not (tmp_path / "asked").exists()
+
+
+@pytest.mark.parametrize("config", [DEFAULT_SLURM, SLURM_SIGNALS_ALL])
+@pytest.mark.parametrize("command", ["", "set -u "], ids=["own line", "after a command"])
+def test_comment_does_not_change_a_stop(tmp_path, command, config):
+    text = f"{command}# To end this script: kill $$\n{TRAP}{SCRIPTS['next line']}"
+    with script_job(tmp_path, text, config) as process:
+        if config == DEFAULT_SLURM:
+            process.terminate()
+        else:
+            signal_as_slurm(process, signal.SIGTERM)
+        assert process.stdout.read() == "saving\nsaved\n"
+
+    assert (tmp_path / "code").read_text() == "143\n"
 
 
 @stop_signals
 def test_signal_for_the_launcher_alone_stops_the_script_too(tmp_path, number):
-    with script_job(tmp_path, TRAP + SCRIPTS["next line"], **SLURM) as process:
+    with script_job(tmp_path, TRAP + SCRIPTS["next line"]) as process:
         process.send_signal(number)
         assert process.stdout.read() == "saving\nsaved\n"
 
@@ -147,7 +182,7 @@ def test_signal_for_the_launcher_alone_stops_the_script_too(tmp_path, number):
 @stop_signals
 def test_signal_for_the_launcher_alone_stops_a_script_that_is_not_training(tmp_path, number):
     trap = """trap 'status=$?; sleep 0.2 && echo "code $status"' EXIT"""
-    with script_job(tmp_path, f"{trap}; {PREPARATION}; {NEXT}", **SLURM) as process:
+    with script_job(tmp_path, f"{trap}; {PREPARATION}; {NEXT}") as process:
         process.send_signal(number)
         process.wait(timeout=100)
         assert process.stdout.read() == f"code {128 + number}\n"
@@ -155,7 +190,7 @@ def test_signal_for_the_launcher_alone_stops_a_script_that_is_not_training(tmp_p
 
 def test_script_with_its_own_trap_decides_which_commands_get_the_signal(tmp_path):
     forward = """trap 'kill $!; wait $!; echo "code $?"' USR1"""
-    with script_job(tmp_path, f"trap : EXIT; {forward}; {PREPARATION} & wait", **SLURM) as process:
+    with script_job(tmp_path, f"trap : EXIT; {forward}; {PREPARATION} & wait") as process:
         process.send_signal(signal.SIGUSR1)
         assert process.stdout.read() == "code 143\n"
 
@@ -164,14 +199,14 @@ def test_watchdog_still_ends_its_script(tmp_path):
     watchdog = "(until [ -s pid ]; do sleep 0.1; done; kill $$) &"
     text = f"trap 'kill $(<pid)' EXIT; echo training; {watchdog} {HANGING_COMMAND}; :"
 
-    with script_job(tmp_path, text, **SLURM) as process:
+    with script_job(tmp_path, text) as process:
         assert process.wait(timeout=100) == 143
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 137), (signal.SIGUSR1, 138)])
 def test_stop_before_the_training_is_no_success_and_earns_no_restart(tmp_path, number, code):
     trap = """trap 'status=$?; sleep 0.2; echo "code $status $1"; exit 0' EXIT"""
-    with script_job(tmp_path, f"{trap}; set -- own; {PREPARATION}; {NEXT}", **SLURM) as process:
+    with script_job(tmp_path, f"{trap}; set -- own; {PREPARATION}; {NEXT}") as process:
         wait_for_preparation(process)
         signal_as_slurm(process, number)
         assert process.stdout.read() == f"code {128 + number} own\n"
@@ -179,14 +214,18 @@ def test_stop_before_the_training_is_no_success_and_earns_no_restart(tmp_path, n
     assert process.returncode == code
 
 
-@pytest.mark.parametrize(("trap", "variables"), [("", SLURM), (TRAP, {})], ids=["no trap", "local"])
-def test_kill_still_ends_other_commands_at_once(tmp_path, trap, variables):
-    with script_job(tmp_path, f"{trap}{PREPARATION}; :", **variables) as process:
+@pytest.mark.parametrize(
+    ("trap", "config"),
+    [("", SLURM_SIGNALS_ALL), (TRAP, DEFAULT_SLURM), (TRAP, "")],
+    ids=["no trap", "default Slurm", "local"],
+)
+def test_kill_still_ends_other_scripts_at_once(tmp_path, trap, config):
+    with script_job(tmp_path, f"{trap}{PREPARATION}; :", config) as process:
         wait_for_preparation(process)
-        *_, sleep = process_tree(process.pid)
-        process.terminate()
+        _, script, sleep = process_tree(process.pid)
+        os.kill(script, signal.SIGTERM)
         try:
-            assert process.wait(timeout=100) in (137, 143)
+            assert process.wait(timeout=100) == 143
         finally:
             os.kill(sleep, signal.SIGKILL)
 
@@ -203,5 +242,5 @@ def test_kill_still_ends_a_helper_script_with_a_trap(tmp_path, start):
         kill $(<monitor); until [ -e ended ]; do sleep 0.1; done
     """
 
-    with script_job(tmp_path, text, **SLURM) as process:
+    with script_job(tmp_path, text) as process:
         assert process.wait(timeout=100) == 0

@@ -5,7 +5,6 @@ import shlex
 import signal
 import threading
 
-import psutil
 import pytest
 
 from esnode.jobs.process import processes, shell_hold
@@ -14,6 +13,7 @@ from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.jobs.job_processes import bench
 from tests.support.harness.jobs.wrapped_training import (
     NEXT,
+    is_held,
     is_suspended,
     save,
     start,
@@ -44,7 +44,7 @@ def test_no_command_follows_a_save_for_a_stop(jobs, name, style):
     job = start(jobs, WRAPPERS[name], style)
     save(jobs, job)
     jobs.wait_for_output(job, "saved")
-    assert is_suspended(jobs.main_pid(job))
+    assert is_held(jobs.main_pid(job), style)
 
     jobs.adapter.stop(job)
 
@@ -59,7 +59,7 @@ def test_xargs_starts_no_further_run_after_a_save_for_a_stop(jobs, style):
     job = start(jobs, 'exec xargs -n 1 "$@" <<< "first second"', style)
     save(jobs, job)
     jobs.wait_for_output(job, "saved")
-    assert is_suspended(jobs.main_pid(job))
+    assert is_held(jobs.main_pid(job), style)
 
     jobs.adapter.stop(job)
 
@@ -75,7 +75,7 @@ def test_make_runs_no_further_line_after_a_save_for_a_stop(jobs, style):
     job = start(jobs, f'{files}; exec {find_program("make")} PYTHON="$1"', style)
     save(jobs, job)
     jobs.wait_for_output(job, "saved")
-    assert is_suspended(jobs.main_pid(job))
+    assert is_held(jobs.main_pid(job), style)
 
     jobs.adapter.stop(job)
 
@@ -92,10 +92,11 @@ def test_training_saves_in_a_script_that_an_interactive_bash_has_started(jobs, s
     jobs.path(job, "work/slow").touch()
     jobs.adapter.checkpoint(job)
     jobs.wait_for_output(job, "saving")
-    # A process shows as stopped only once the kernel has scheduled it after the signal.
-    wait_until(lambda: is_suspended(jobs.main_pid(job)), seconds=60, why="the suspended shell")
+    if style == "signal":  # a process shows as stopped only once the kernel has scheduled it
+        wait_until(lambda: is_suspended(jobs.main_pid(job)), seconds=60, why="the suspended shell")
     jobs.path(job, "work/slow").unlink()
     wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
+    assert is_held(jobs.main_pid(job), style)
 
     jobs.adapter.stop(job)
 
@@ -158,8 +159,10 @@ def test_restarted_agent_stops_the_shell_of_a_training_that_has_exited(jobs, sty
     jobs.wait_for_output(job, "saving")
     jobs.adapter = LocalProcesses(jobs.folder, jobs.groups)
     jobs.adapter.abandon_stop(job)
-    assert is_suspended(jobs.main_pid(job))
+    assert jobs.look(job).holds_shells
     jobs.path(job, "work/slow").unlink()
+    wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
+    assert is_held(jobs.main_pid(job), style)
 
     def has_ended():
         jobs.adapter.abandon_stop(job)
@@ -178,16 +181,13 @@ def test_esnode_instrument_holds_a_shell_that_the_scheduler_does_not_signal(tmp_
     assert (process.returncode, printed) == (143, "saving\nsaved\ntrap\n")
 
 
-def test_esnode_instrument_holds_xargs(tmp_path):
-    with under_esnode_instrument(tmp_path, 'exec xargs -n 1 "$@" <<< "first second"') as process:
-        (xargs,) = psutil.Process(process.pid).children()
-        (tmp_path / "slow").touch()
+@pytest.mark.parametrize("style", ["hook", "terminate"])
+def test_esnode_instrument_holds_xargs(tmp_path, style):
+    wrapper = 'exec xargs -n 1 "$@" <<< "first second"'
+    with under_esnode_instrument(tmp_path, wrapper, style) as process:
         process.send_signal(signal.SIGTERM)
-        assert process.stdout.readline() == "saving\n"
-        wait_until(lambda: is_suspended(xargs.pid), seconds=20, why="the suspended xargs")
-        (tmp_path / "slow").unlink()
 
-        assert process.stdout.read() == "saved\n"
+        assert process.stdout.read() == "saving\nsaved\n"
 
 
 def test_no_command_follows_in_a_script_of_busybox(jobs, tmp_path):
@@ -233,13 +233,13 @@ def test_save_prints_more_than_a_pipe_holds_to_the_suspended_shell(jobs, name, s
     assert jobs.path(job, "work/out/last.pt").read_text() == "weights\n"
 
 
-def test_esnode_instrument_lets_a_save_print_to_the_suspended_shell(tmp_path):
-    with under_esnode_instrument(
-        tmp_path, f"touch talkative; {READERS['loop']}; {NEXT}"
-    ) as process:
+@pytest.mark.parametrize("style", ["hook", "terminate"])
+def test_esnode_instrument_lets_a_save_print_to_its_shell(tmp_path, style):
+    wrapper = f"touch talkative; {READERS['loop']}; {NEXT}"
+    with under_esnode_instrument(tmp_path, wrapper, style) as process:
         process.send_signal(signal.SIGTERM)
-        assert process.wait(60) == 143
-        assert "published" not in process.stdout.read()
+        assert "published" not in process.communicate(timeout=60)[0]
+        assert process.returncode == 143
 
     assert (tmp_path / "out/last.pt").read_text() == "weights\n"
 

@@ -1,7 +1,8 @@
 """Keeps Slurm's signal from running a script's EXIT trap while the job saves a checkpoint.
 
-Slurm signals every process of a step. That kills a bash at once, and its EXIT trap sees `$?` = 0.
-The trap would copy an old checkpoint, or publish or delete a half-trained model.
+By default, Slurm signals only a task's first process, and this module does nothing. But some sites
+have Slurm signal every process. That kills a bash at once, and its EXIT trap sees `$?` = 0. The
+trap would copy an old checkpoint, or publish or delete a half-trained model.
 
 The *shield* is a trap for each of Slurm's signals, which waits for `esnode instrument` and then
 exits. A script's own traps replace it. Only the command itself gets the shield, and only if it sets
@@ -11,13 +12,14 @@ an EXIT trap: `kill` no longer ends a shielded script that waits for a command.
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import signal
+import subprocess
 from typing import TYPE_CHECKING
 
-from . import bash_traps, process_tree
-from .bash_startup import RELAY_SIGNAL
+from . import bash_startup, bash_traps
 from .files import read_regular_file
 from .signal_shield import PASSING_FILE, SAVING_FILE
 
@@ -25,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-_EXITED_FILE = "shield-exited"
+_SCONTROL_SECONDS = 10.0
 _SCRIPT_POSITION_MAX = 16
 """Later words of a command are taken for arguments, which may name thousands of files."""
 
@@ -37,11 +39,9 @@ _SHIELD = """
             trap : EXIT; trap - EXIT
             {traps}
         else
-            {no_relay}
+            trap - STKFLT # Slurm's signal runs this bash's EXIT trap, which the relay would end.
         fi
 """
-_NO_RELAY = "trap - STKFLT"
-"""Slurm's signal kills any other bash, whose EXIT trap the relay would then interrupt."""
 # No function wraps this action, because the EXIT trap would see that function's arguments.
 _ACTION = """
     {{ # Keep these commands out of the trace of `bash -x`.
@@ -49,7 +49,7 @@ _ACTION = """
         # Wait a second for the launcher's decision, which never comes if only bash has the signal.
         for _ in {{1..10}}; do [[ -e {saving} || -e {passing} ]] || sleep 0.1 || :; done
         while [[ -e {saving} ]]; do sleep 0.1 || :; done
-        true >|{exited} || :
+        {note_exit}
     }} 2>/dev/null
     exit {code}
 """
@@ -58,44 +58,45 @@ _SHIELDED_SIGNALS = (signal.SIGTERM, signal.SIGUSR1, signal.SIGPIPE)
 
 
 def shield_code(command: Sequence[str], folder: Path) -> str:
-    """Return the lines that bash's startup file needs under Slurm."""
-    if not any(map(_needs_shield, _possible_scripts(command))):
-        return _NO_RELAY
-    files = {"saving": SAVING_FILE, "passing": PASSING_FILE, "exited": _EXITED_FILE}
+    """Return the lines that bash's startup file needs for this command; usually none."""
+    if "SLURM_JOB_ID" not in os.environ:
+        return ""
+    # In this order, only the few commands with an EXIT trap cost Slurm's controller a request.
+    if not any(map(_needs_shield, _possible_scripts(command))) or not _may_signal_every_process():
+        return ""
+    files = {"saving": SAVING_FILE, "passing": PASSING_FILE}
+    note_exit = bash_startup.note_command(folder, bash_startup.EXITS)
     paths = {key: shlex.quote(str(folder / name)) for key, name in files.items()}
     traps = []
     for number in _SHIELDED_SIGNALS:
-        action = _ACTION.format(code=128 + number, **paths)
+        action = _ACTION.format(code=128 + number, note_exit=note_exit, **paths)
         traps.append(f"trap {shlex.quote(action)} {number.name}")
-    return _SHIELD.format(launcher=os.getpid(), traps="\n".join(traps), no_relay=_NO_RELAY)
+    return _SHIELD.format(launcher=os.getpid(), traps="\n".join(traps))
 
 
-def has_ended_command(folder: Path) -> bool:
-    """Return whether the command has exited through the shield, instead of dying of the signal."""
-    return (folder / _EXITED_FILE).exists()
+def _may_signal_every_process() -> bool:
+    """Ask Slurm. Sources: cgroup.conf(5), and `proctrack_p_signal` in proctrack_cgroup.c."""
+    try:
+        config = subprocess.run(
+            ["scontrol", "show", "config"],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_SCONTROL_SECONDS,
+            check=True,
+        ).stdout
+    except (OSError, subprocess.SubprocessError):  # as in a container without Slurm's commands
+        return True
+    uses_cgroup = re.search(rb"(?m)^ProctrackType\s*=\s*proctrack/cgroup\b", config)
+    return not uses_cgroup or bool(re.search(rb"(?mi)^SignalChildrenProcesses\s*=\s*yes", config))
 
 
-def processes_to_signal_too(command: int, number: int, folder: Path) -> list[int]:
-    """Return the command's children if the shield handles this signal; otherwise none.
-
-    The shield acts only once the script's foreground command has exited. If the signal was sent to
-    the launcher alone, that command knows nothing of the stop.
-    """
-    # Under Slurm, only a shielded script has the relay.
-    if "SLURM_JOB_ID" not in os.environ or bash_traps.signal_to_stop(command) != RELAY_SIGNAL:
-        return []
-    has_own_trap = number in (bash_traps.trapped_signals(command) or ())
-    if has_own_trap or has_ended_command(folder):
-        return []
-    return [pid for pid in process_tree.descendants() if process_tree.parent_of(pid) == command]
-
-
-def _needs_shield(code: str) -> bool:
+def _needs_shield(script: str) -> bool:
+    commands = re.sub(r"(?m)(^|\s)#.*", "", script)  # also without the comment after a command
     # The shield would delay a watchdog's `kill $$` until the command that hangs has exited.
-    may_kill_itself = "kill" in code and "$$" in code
+    may_kill_itself = "kill" in commands and "$$" in commands
     # Such a script would append its own action to the shield's `exit`, or set none.
-    reads_traps = "trap -p" in code
-    return bash_traps.sets_exit_trap(code) and not (may_kill_itself or reads_traps)
+    reads_traps = "trap -p" in commands
+    return bash_traps.sets_exit_trap(script) and not (may_kill_itself or reads_traps)
 
 
 def _possible_scripts(command: Sequence[str]) -> Iterator[str]:

@@ -9,29 +9,31 @@ signal*, which a bash with an EXIT trap gets in place of the stop signal. The re
 script's own trap for the stop signal, or else exits. Trapping the stop signal from the start would
 harm healthy scripts: `kill` would no longer end a script that waits for a command.
 
-This module runs in the agent and in `esnode instrument`.
+Under `esnode instrument`, the relay reads the stop signal from a file, because the scheduler
+chooses it. The relay also leaves a *note* of what it does, in a file for each shell.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import signal
 from typing import TYPE_CHECKING
 
-from .files import replace_file
+from .files import read_regular_file, replace_file
 
 if TYPE_CHECKING:
-    import signal
     from collections.abc import Mapping
     from pathlib import Path
 
 STARTUP_FILE = "esnode-bash-startup"
-RELAY_SIGNAL = 16
-"""SIGSTKFLT, which Linux never sends.
-
-Pending signals arrive in the order of their numbers. After SIGCHLD, which is 17, a shell's `read`
-would restart, and the trap would never run.
-"""
+_SIGNAL_FILE = "stop-signal"
+_NOTE_FILE = "shell-{pid}"
+EXITS = "exits"
+"""The note of a shell that exits because of the stop signal, for which it has no trap."""
+_RUNS_OWN_TRAP = "runs-own-trap"
+_CONTINUES = "continues"
 _VARIABLE = "BASH_ENV"
 
 _STARTUP = """\
@@ -42,9 +44,15 @@ _STARTUP = """\
         _esnode_last_argument=$_
         # `trap -p` prints the words: trap -- ACTION SIGNAL. A DEBUG trap must not add any.
         trap '
-            eval "_esnode_trap=($({{ trap -p {name} >&3; }} 3>&1 >/dev/null))"
-            [[ ${{_esnode_trap[2]--}} != - ]] || exit {code}
-            (exit {code}) || eval "${{_esnode_trap[2]}}"
+            _esnode_signal={number}
+            eval "_esnode_trap=($({{ trap -p "$_esnode_signal" >&3; }} 3>&1 >/dev/null))"
+            if [[ ${{_esnode_trap[2]--}} == - ]]; then
+                {note_exit}
+                exit "$((128 + _esnode_signal))"
+            fi
+            {note_own_trap}
+            (exit "$((128 + _esnode_signal))") || eval "${{_esnode_trap[2]}}"
+            {note_continuation}
         ' STKFLT
         {more_traps}
         : "$_esnode_last_argument" # Scripts read `$_` to find out whether they were sourced.
@@ -57,14 +65,53 @@ _PLAIN_PATH = r"/[\w./+@-]+"
 
 
 def write_startup_file(
-    folder: Path,
-    stop_signal: signal.Signals,
-    own_variables: Mapping[str, str],
-    more_traps: str = "",
+    folder: Path, stop_signal: signal.Signals, own_variables: Mapping[str, str]
 ) -> None:
-    """Write the startup file, which also loads the job's own. Raises `OSError`."""
-    name = stop_signal.name.removeprefix("SIG")
-    text = _STARTUP.format(name=name, code=128 + stop_signal, more_traps=more_traps)
+    """Write the startup file of an esnode job. Raises `OSError`."""
+    text = _STARTUP.format(
+        number=int(stop_signal), note_exit="", note_own_trap="", note_continuation="", more_traps=""
+    )
+    _write(folder, text, own_variables)
+
+
+def write_launcher_startup_file(
+    folder: Path, own_variables: Mapping[str, str], more_traps: str
+) -> None:
+    """Write the startup file of `esnode instrument`. Raises `OSError`."""
+    set_stop_signal(folder, signal.SIGTERM)
+    text = _STARTUP.format(
+        number=f"$(<{folder / _SIGNAL_FILE})",
+        note_exit=note_command(folder, EXITS),
+        note_own_trap=note_command(folder, _RUNS_OWN_TRAP),
+        note_continuation=note_command(folder, _CONTINUES),
+        more_traps=more_traps,
+    )
+    _write(folder, text, own_variables)
+
+
+def set_stop_signal(folder: Path, number: int) -> None:
+    """Tell the shells of `esnode instrument` which signal the relay stands for."""
+    with contextlib.suppress(OSError):  # on a full disk, the earlier signal stays
+        replace_file(folder / _SIGNAL_FILE, b"%d" % number, mode=0o644)
+
+
+def note_command(folder: Path, note: str) -> str:
+    """Return the command with which a shell leaves a note. Only a plain path is ever used."""
+    return f"{{ printf {note} >|{folder / _NOTE_FILE.format(pid='$$')}; }} 2>/dev/null || :"
+
+
+def read_note(folder: Path, pid: int) -> str:
+    """Return a shell's last note; empty if the relay has not run there."""
+    return read_regular_file(folder / _NOTE_FILE.format(pid=pid), 64).decode(errors="replace")
+
+
+def is_exiting(folder: Path, pid: int) -> bool:
+    """Return whether a shell has run only its traps since it got the relay signal."""
+    return read_note(folder, pid) in (EXITS, _RUNS_OWN_TRAP)
+
+
+def _write(folder: Path, text: str, own_variables: Mapping[str, str]) -> None:
+    """The startup file also loads the job's own."""
     if own := _own_file(own_variables):
         text += f"if [ -r {own} ]; then . {own}; fi\n"
     replace_file(folder / STARTUP_FILE, os.fsencode(text), mode=0o644)

@@ -1,4 +1,4 @@
-"""Finds out which traps a running bash has.
+"""Finds out which traps a running bash has, where a save or a trap depends on that.
 
 With an EXIT trap, bash catches every fatal signal, so its signal masks do not show its other traps.
 Only its code does. The *relay* is the trap that `bash_startup` sets.
@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import re
 import signal
-from pathlib import Path
 
-from .bash_startup import RELAY_SIGNAL
 from .files import read_regular_file
+from .process_roles import read_process
 from .process_tree import parent_of
 
 SCRIPT_BYTES_MAX = 1 << 20
@@ -28,9 +27,10 @@ _TRAP_COMMAND = re.compile(
 """Matches `trap ACTION SIGNAL...`, but not `trap - SIGNAL`, which removes a trap."""
 
 
-def signal_to_stop(pid: int) -> int:
-    """Return the signal that makes a process stop as it should for SIGTERM."""
-    return RELAY_SIGNAL if _has_exit_trap(pid) and _has_relay(pid) else signal.SIGTERM
+def has_trap(pid: int) -> bool:
+    """Return whether a process is a shell that runs a trap at a stop."""
+    process = read_process(pid)
+    return process is not None and process.is_shell and process.catches(signal.SIGTERM)
 
 
 def would_see_success(pid: int, stop_signal: signal.Signals) -> bool:
@@ -39,9 +39,9 @@ def would_see_success(pid: int, stop_signal: signal.Signals) -> bool:
     Such a bash lacks the relay, as in a container or a subshell. It learns its training's exit code
     only if it is not suspended.
     """
+    process = read_process(pid)
     # An interactive bash catches every fatal signal even without a trap.
-    is_interactive = signal.SIGTSTP in _signals(pid, "SigIgn")
-    if not _has_exit_trap(pid) or is_interactive or _has_relay(pid):
+    if not (process and process.has_exit_trap) or process.is_interactive_shell or process.has_relay:
         return False
     code = _code(pid) or ""
     traps = trap_commands(code)
@@ -66,9 +66,14 @@ def trapped_signals(pid: int) -> frozenset[int] | None:
     return _numbers(names).union(*trap_commands(code)) - {_EXIT}
 
 
+def _without_comments(code: str) -> str:
+    """Remove the lines of comment. One such as `#SBATCH --signal=USR1@90` sets no trap."""
+    return re.sub(r"(?m)^[ \t]*#.*", "", code)
+
+
 def sets_exit_trap(code: str) -> bool:
     """Return whether this text has a `trap` command for EXIT."""
-    return any(_EXIT in numbers for numbers in trap_commands(code))
+    return any(_EXIT in numbers for numbers in trap_commands(_without_comments(code)))
 
 
 def trap_commands(code: str) -> list[frozenset[int]]:
@@ -84,22 +89,8 @@ def _numbers(words: list[str]) -> frozenset[int]:
 
 
 def _has_exit_trap(pid: int) -> bool:
-    """No script traps SIGVTALRM on purpose."""
-    try:
-        executable = Path(f"/proc/{pid}/exe").readlink().name.removesuffix(" (deleted)")
-    except OSError:
-        return False
-    return executable == "bash" and signal.SIGVTALRM in _signals(pid, "SigCgt")
-
-
-def _has_relay(pid: int) -> bool:
-    return RELAY_SIGNAL in _signals(pid, "SigCgt")
-
-
-def _signals(pid: int, mask_name: str) -> frozenset[int]:
-    match = re.search(rf"(?m)^{mask_name}:\s*(\w+)", _read(pid, "status"))
-    bits = int(match[1], 16) if match else 0
-    return frozenset(number for number in range(1, signal.NSIG) if bits >> (number - 1) & 1)
+    process = read_process(pid)
+    return process is not None and process.has_exit_trap
 
 
 def _code(pid: int) -> str | None:
@@ -110,8 +101,7 @@ def _code(pid: int) -> str | None:
     script = _read(pid, "fd/255")  # where bash keeps its script open
     if not script and not re.search(r"\0-[a-z]*c[a-z]*\0", command):
         return None
-    # A comment such as `#SBATCH --signal=USR1@90` sets no trap.
-    return command + re.sub(r"(?m)^[ \t]*#.*", "", script)
+    return command + _without_comments(script)
 
 
 def _is_subshell(pid: int) -> bool:

@@ -70,8 +70,8 @@ def run_command(
         temporary = tempfile.TemporaryDirectory(prefix="esnode-instrument-")
         folder = Path(temporary.name)
         hook_folder = provide_hook(folder)
-        shield = bash_shield.shield_code(command, folder) if "SLURM_JOB_ID" in os.environ else ""
-        bash_startup.write_startup_file(folder, signal.SIGTERM, os.environ, shield)
+        shield = bash_shield.shield_code(command, folder)
+        bash_startup.write_launcher_startup_file(folder, os.environ, shield)
     except OSError as error:
         message = f"Cannot write a temporary folder: {error}. Set TMPDIR to a writable folder."
         raise UsageError(message) from None
@@ -106,10 +106,11 @@ def _run(command: list[str], variables: dict[str, str], folder: Path, words: lis
     supervisor = Supervisor(
         folder, lambda: progress.assess().refusal if progress and is_slurm else ""
     )
-    # Python ignores these signals, and the command must not inherit that.
-    ignored_by_python = (signal.SIGPIPE, signal.SIGXFSZ)
+    # Python ignores the first two signals, and the command must not inherit that. An ignored
+    # SIGQUIT is what tells a script's background commands from the others at a stop.
+    not_ignored = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGQUIT)
     try:
-        child = os.posix_spawnp(command[0], command, variables, setsigdef=ignored_by_python)
+        child = os.posix_spawnp(command[0], command, variables, setsigdef=not_ignored)
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or error
         log(f"Cannot run {command[0]!r}: {reason}. Check the command after `--`.")
@@ -199,8 +200,8 @@ def _variables(
             request_file=None,
             python_path=os.environ.get("PYTHONPATH"),
         )
-    # Slurm signals every process of a job, so each needs the shield that keeps it alive during the
-    # save. Kubernetes signals only a container's first process.
+    # Slurm and systemd may signal every process of a job, so each needs the shield that keeps it
+    # alive during the save. Kubernetes signals only a container's first process.
     is_pod = "KUBERNETES_SERVICE_HOST" in os.environ and "SLURM_JOB_ID" not in os.environ
     return {
         **os.environ,

@@ -6,15 +6,20 @@ import contextlib
 import os
 import signal
 import sys
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
+from . import process_reports, saved_training
 from .formats import EXIT_CODE
 
+if TYPE_CHECKING:
+    from pathlib import Path
 
-def leave() -> NoReturn:
+
+def leave(stop_request: Path | None = None) -> NoReturn:
     """Exit without running the script's `except`, `finally` or `atexit` code.
 
-    That code would see a half-trained model.
+    That code would see a half-trained model. With `stop_request`, the file of a request that
+    announces a stop signal, the exit waits for that signal.
     """
     with contextlib.suppress(Exception):
         _kill_workers()
@@ -22,6 +27,9 @@ def leave() -> NoReturn:
         with contextlib.suppress(Exception):
             if stream is not None:
                 stream.flush()
+    report = process_reports.own_descriptor()
+    if stop_request is not None and report is not None and saved_training.CAN_WAIT:
+        saved_training.become_idle(stop_request, report)
     os._exit(EXIT_CODE)
 
 

@@ -6,7 +6,8 @@ process *answers* in its report: a JSON file with the ID of the last request tha
 (outside a training call), `exited` (saved and left on request) or `unsupported`.
 
 A report has a fixed size and is overwritten in place, so a full disk cannot prevent an answer.
-Its process holds a POSIX lock on it, which the kernel releases at exit and no child inherits.
+Its process holds a POSIX lock on it, which the kernel releases at exit and no child inherits. A
+process that waits for its stop signal after a save releases the lock too.
 """
 
 from __future__ import annotations
@@ -54,6 +55,11 @@ def write_report(folder: Path, fields: dict[str, Any]) -> None:
         _descriptors[name] = descriptor
     content = json.dumps(fields, ensure_ascii=False).encode(errors="replace")
     os.pwrite(_descriptors[name], content.ljust(REPORT_BYTES), 0)
+
+
+def own_descriptor() -> int | None:
+    """Return the descriptor that holds this process's lock; None if there is no report."""
+    return _descriptors.get(_own_name())
 
 
 def is_locked(descriptor: int) -> bool:

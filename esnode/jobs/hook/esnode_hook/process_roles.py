@@ -1,8 +1,9 @@
 """Tells a job's training processes from their launchers and workers.
 
-The supervisor uses the roles to choose who gets a signal first. A *saver* is a process that handles
-the signal, and so may write a checkpoint. A *launcher* only starts other programs, and a *worker*
-only serves a training process. A *rank* is one process of a distributed training.
+A stop uses the roles to choose which process gets a signal first. A *saver* is a process that
+handles the signal, and so may write a checkpoint. A *launcher* only starts other programs, and a
+*worker* only serves a training process. A *rank* is one process of a distributed training. A *saved
+training* has saved through the hook, and waits for its stop signal.
 
 A signal handler does not show a process's role: `uv` relays every signal, `torchrun` ends its
 ranks' process groups, and a DataLoader worker's exit raises an error in its trainer. Only files
@@ -27,7 +28,7 @@ _LAUNCHERS = (
     "make", "xargs", "timeout", "tini", "docker-init", "catatonit", "dumb-init",
 )  # fmt: skip
 """Process names. PyTorch renames its launcher to `pt_elastic`."""
-_LOG_FILTERS = (b"tee", b"cat", b"ts", b"grep", b"sed", b"awk", b"logger", b"gzip")
+_LOG_FILTERS = ("tee", "cat", "ts", "grep", "sed", "awk", "logger", "gzip")
 _WORKERS = ("pt_data_worker", "torch_shm_manag", "wandb-core")
 """Process names, which the kernel cuts to 15 characters."""
 _FILE_SYSTEMS = (
@@ -35,12 +36,20 @@ _FILE_SYSTEMS = (
     "fusermount3",
 )  # fmt: skip
 """The names of FUSE daemons, for those whose descriptors cannot be inspected."""
-_RELAY_SIGNAL = 16
-"""SIGSTKFLT, which a job's bash takes for the stop signal; see `esnode_hook.bash_startup`."""
+RELAY_SIGNAL = 16
+"""SIGSTKFLT, which Linux never sends. A job's bash takes it for the stop signal; see
+`bash_startup`.
+
+Pending signals arrive in the order of their numbers. After SIGCHLD, which is 17, a shell's `read`
+would restart, and the trap would never run.
+"""
+SAVED_TRAINING_NAME = "esnode-saved"
 _FIRST_RANK = (b"LOCAL_RANK=0", b"OMPI_COMM_WORLD_LOCAL_RANK=0", b"MPI_LOCALRANKID=0")
 
 
-class _Process(NamedTuple):
+class Process(NamedTuple):
+    """What the kernel shows about one process."""
+
     parent: int
     name: str
     executable: str
@@ -49,26 +58,55 @@ class _Process(NamedTuple):
     ignored_mask: int
 
     def catches(self, *numbers: int) -> bool:
+        """Return whether the process has a handler for each of these signals."""
         return all(self.caught_mask >> (number - 1) & 1 for number in numbers)
 
     def ignores(self, number: int) -> bool:
+        """Return whether the process ignores this signal."""
         return bool(self.ignored_mask >> (number - 1) & 1)
 
     @property
     def is_python(self) -> bool:
+        """Whether the process is a Python interpreter."""
         return (self.executable or self.name).startswith("python")
 
     @property
     def is_shell(self) -> bool:
+        """Whether the process is a shell."""
         return self.executable in _SHELLS or self.name in _SHELLS
+
+    @property
+    def is_interactive_shell(self) -> bool:
+        """Whether the process is a shell with job control, for which it ignores SIGTSTP."""
+        return self.is_shell and self.ignores(signal.SIGTSTP)
+
+    @property
+    def has_exit_trap(self) -> bool:
+        """Whether the process is a bash with an EXIT trap, for which it catches every signal."""
+        return self.executable == "bash" and self.catches(signal.SIGVTALRM)
+
+    @property
+    def has_relay(self) -> bool:
+        """Whether the process is a bash that traps the relay signal."""
+        return self.executable == "bash" and self.catches(RELAY_SIGNAL)
 
 
 class ProcessRoles:
-    """The roles of a job's processes at one moment."""
+    """The roles of a job's processes at one moment.
 
-    def __init__(self, pids: Iterable[int], environments: EnvironmentReader) -> None:
+    If `adopter` is among the processes, the orphans count as its children.
+    """
+
+    def __init__(
+        self, pids: Iterable[int], environments: EnvironmentReader, *, adopter: int | None = None
+    ) -> None:
         self._environments = environments
-        self._processes = {pid: process for pid in pids if (process := _read_process(pid))}
+        self._processes = {pid: process for pid in pids if (process := read_process(pid))}
+        self.pids = list(self._processes)
+        if adopter in self._processes:
+            for pid, process in self._processes.items():
+                if pid != adopter and process.parent not in self._processes:
+                    self._processes[pid] = process._replace(parent=adopter)
         self._children: dict[int, list[int]] = {pid: [] for pid in self._processes}
         for pid, process in self._processes.items():
             if process.parent in self._children:
@@ -84,18 +122,47 @@ class ProcessRoles:
         return process is not None and (process.is_shell or process.name in ("make", "xargs"))
 
     def is_interactive_shell(self, pid: int) -> bool:
-        """Whether the process is a shell with job control, for which it ignores SIGTSTP."""
-        return self.is_shell(pid) and self._processes[pid].ignores(signal.SIGTSTP)
+        """Whether the process is a shell with job control."""
+        return pid in self._processes and self._processes[pid].is_interactive_shell
+
+    def is_trapping_shell(self, pid: int, number: int) -> bool:
+        """Whether the process is a script that runs a trap on this signal."""
+        is_script = self.is_shell(pid) and not self.is_interactive_shell(pid)
+        return is_script and self.catches(pid, number)
+
+    def leads_to_saved_training(self, pid: int) -> bool:
+        """Whether the process is a saved training, or above one."""
+        names = (self._processes[other].name for other in [pid, *self.below(pid)])
+        return SAVED_TRAINING_NAME in names
 
     def signal_to_stop(self, pid: int, stop_signal: int) -> int:
-        """Return the stop signal, or the relay signal for a bash that needs it."""
+        """Return the stop signal, or its substitute for a process that needs one."""
         process = self._processes.get(pid)
-        if process is None or process.executable != "bash" or not process.catches(_RELAY_SIGNAL):
+        if process is not None and process.name == "make" and stop_signal == signal.SIGUSR1:
+            return signal.SIGTERM  # make would only switch its debug output on
+        if process is None or not process.has_relay:
             return stop_signal
-        has_exit_trap = process.catches(signal.SIGVTALRM)
         # After these signals, bash continues with the script if its command has exited normally.
         would_continue = stop_signal in (signal.SIGINT, signal.SIGQUIT)
-        return _RELAY_SIGNAL if has_exit_trap or would_continue else stop_signal
+        return RELAY_SIGNAL if process.has_exit_trap or would_continue else stop_signal
+
+    def passes_exit_code_on(self, pid: int, number: int) -> bool:
+        """Whether a wrapper's exit code after this signal is its program's, or its own choice.
+
+        That holds for `uv`, `timeout` and a shell's trap. `torchrun` only exits with 0 or 1.
+        """
+        process = self._processes.get(pid)
+        if process is None or process.is_python or process.name == "make":
+            return False
+        return process.catches(number)
+
+    def catches(self, pid: int, number: int) -> bool:
+        """Whether the process has a handler for this signal."""
+        return pid in self._processes and self._processes[pid].catches(number)
+
+    def catches_everything(self, pid: int) -> bool:
+        """Whether the process's handlers say nothing. No program handles SIGVTALRM on purpose."""
+        return self.catches(pid, signal.SIGVTALRM)
 
     def ignores(self, pid: int, number: int) -> bool:
         """Whether the process ignores this signal."""
@@ -103,7 +170,7 @@ class ProcessRoles:
 
     def descends_from(self, pid: int, roots: set[int]) -> bool:
         """Whether the process is one of these, or below one."""
-        return pid in self._processes and not roots.isdisjoint([pid, *self._above(pid)])
+        return pid in self._processes and not roots.isdisjoint([pid, *self.above(pid)])
 
     def serves_files(self, pid: int) -> bool:
         """Whether the process is a FUSE daemon, such as the one that mounts an Apptainer image."""
@@ -144,7 +211,7 @@ class ProcessRoles:
         if process.is_python:
             return process.catches(signal.SIGTERM) and self._starts_first_rank(pid, programs)
         is_relay = process.catches(signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
-        return is_relay and any(self._processes[below].is_python for below in self._below(pid))
+        return is_relay and any(self._processes[below].is_python for below in self.below(pid))
 
     def savers(self, number: int) -> list[int]:
         """Return the processes that may save on this signal, other than shells."""
@@ -152,32 +219,30 @@ class ProcessRoles:
             pid
             for pid, process in self._processes.items()
             if process.catches(number)
+            and process.name != SAVED_TRAINING_NAME
             and not self.serves_files(pid)
             and not (process.is_shell or self.is_worker(pid) or self.is_launcher(pid))
         ]
 
-    def deferred(self, number: int) -> dict[int, set[int]]:
-        """Return the processes that get this signal later, each with the savers that it awaits."""
-        savers = set(self.savers(number))
-        trapping_shells = [
-            pid
-            for pid, process in self._processes.items()
-            if process.is_shell and process.catches(number) and not self.is_interactive_shell(pid)
-        ]
-        awaited: dict[int, set[int]] = {}
-        for pid in self._processes.keys() - savers:
-            if self.serves_files(pid):
-                owners = [*savers, *trapping_shells]
-            elif self.is_worker(pid):
-                owners = [above for above in self._above(pid) if above in savers][:1]
-            else:
-                owners = [below for below in self._below(pid) if below in savers]
-                # A launcher would relay the signal to a trap's commands, and so would a logout.
-                if pid not in trapping_shells and (self.is_launcher(pid) or self.is_shell(pid)):
-                    owners += [below for below in self._below(pid) if below in trapping_shells]
-            if owners:
-                awaited[pid] = set(owners)
-        return awaited
+    def children(self, pid: int) -> list[int]:
+        """Return the process's children."""
+        return list(self._children.get(pid, ()))
+
+    def below(self, pid: int) -> list[int]:
+        """Return the process's descendants."""
+        descendants = self.children(pid)
+        for descendant in descendants:  # the list grows during the loop
+            descendants += [child for child in self._children[descendant] if child != pid]
+        return descendants
+
+    def above(self, pid: int) -> list[int]:
+        """Return the process's ancestors, nearest first."""
+        ancestors: list[int] = []
+        parent = self._processes[pid].parent
+        while parent in self._processes and parent not in ancestors:
+            ancestors.append(parent)
+            parent = self._processes[parent].parent
+        return ancestors
 
     def _starts_first_rank(self, pid: int, children: list[int]) -> bool:
         """A trainer that starts further ranks, as Lightning does, is the first rank itself."""
@@ -189,32 +254,29 @@ class ProcessRoles:
         }
         return bool(first_ranks) and pid not in first_ranks
 
-    def _below(self, pid: int) -> list[int]:
-        descendants = list(self._children[pid])
-        for descendant in descendants:  # the list grows during the loop
-            descendants += [child for child in self._children[descendant] if child != pid]
-        return descendants
-
-    def _above(self, pid: int) -> list[int]:
-        ancestors: list[int] = []
-        parent = self._processes[pid].parent
-        while parent in self._processes and parent not in ancestors:
-            ancestors.append(parent)
-            parent = self._processes[parent].parent
-        return ancestors
-
 
 def is_log_filter(pid: int) -> bool:
     """Return whether a process only filters a pipe, and will exit when its writer does."""
     try:
-        with open(f"/proc/{pid}/comm", "rb") as file:
-            name = file.read().strip()
-        return name in _LOG_FILTERS and os.readlink(f"/proc/{pid}/fd/0").startswith("pipe:")
+        return _name(pid) in _LOG_FILTERS and os.readlink(f"/proc/{pid}/fd/0").startswith("pipe:")
     except OSError:
         return False
 
 
-def _serves_files(pid: int, process: _Process) -> bool:
+def is_saved_training(pid: int) -> bool:
+    """Return whether a process has saved through the hook, and waits for its stop signal."""
+    return _name(pid) == SAVED_TRAINING_NAME
+
+
+def _name(pid: int) -> str:
+    try:
+        with open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as file:
+            return file.read().strip()
+    except OSError:
+        return ""
+
+
+def _serves_files(pid: int, process: Process) -> bool:
     if process.name in _FILE_SYSTEMS or process.executable in _FILE_SYSTEMS:
         return True
     if process.is_python:
@@ -226,7 +288,7 @@ def _serves_files(pid: int, process: _Process) -> bool:
         return False
 
 
-def _read_process(pid: int) -> _Process | None:
+def read_process(pid: int) -> Process | None:
     """Read a process's attributes; None if it has exited."""
     try:
         with open(f"/proc/{pid}/status", encoding="utf-8", errors="replace") as file:
@@ -239,7 +301,7 @@ def _read_process(pid: int) -> _Process | None:
     except OSError:  # another user's process
         executable = ""
     try:
-        return _Process(
+        return Process(
             parent=int(status["PPid"]),
             name=status["Name"].strip(),
             executable=executable.removesuffix(" (deleted)"),

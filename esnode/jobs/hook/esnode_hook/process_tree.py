@@ -1,22 +1,24 @@
-"""Finds and signals the descendants of this process."""
+"""Reads the process tree from /proc, and signals processes."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import time
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 _PR_SET_CHILD_SUBREAPER = 36
-_SHELLS = (
-    "sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "csh", "tcsh", "busybox", "make", "xargs",
-)  # fmt: skip
-"""The programs that start their next command as soon as their child has exited."""
-
-
 # Indexes into `stat_fields`. Source: proc_pid_stat(5), which counts from 3 at the state.
 _STATE = 0
 _PARENT = 1
+_FLAGS = 6
 _THREAD_COUNT = 17
 _START_TICKS = 19
+_FORKED_WITHOUT_EXEC = 0x40
+"""Source: PF_FORKNOEXEC in linux/sched.h."""
 
 ProcessSet = dict[int, int]
 """Processes by pid, with their start in the kernel's ticks."""
@@ -42,6 +44,17 @@ def start_ticks(pid: int, proc: str = "/proc") -> int:
     """Return a process's start time; 0 if it has exited or is a zombie."""
     fields = stat_fields(pid, proc)
     return 0 if has_exited(fields) else int(fields[_START_TICKS])
+
+
+def age_seconds(ticks: int) -> float:
+    """Return how long ago a process with this start time was started."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
+
+
+def is_fork(pid: int) -> bool:
+    """Return whether a process still runs the program of the parent that forked it."""
+    fields = stat_fields(pid)
+    return bool(fields) and bool(int(fields[_FLAGS]) & _FORKED_WITHOUT_EXEC)
 
 
 def parent_of(pid: int) -> int:
@@ -78,29 +91,7 @@ def adopt_orphans() -> None:
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
-def shells_above(processes: list[int]) -> list[int]:
-    """Return the descendants that are shells and have one of these below them, parents first."""
-    above = {ancestor for process in processes for ancestor in ancestors(process)}
-    return [process for process in descendants() if process in above and _is_shell(process)]
-
-
-def ancestors(process: int) -> list[int]:
-    """Return a process's parent, that process's parent, and so on."""
-    found: list[int] = []
-    while (process := parent_of(process)) and process not in found:
-        found.append(process)
-    return found
-
-
-def _is_shell(process: int) -> bool:
-    try:
-        executable = os.path.basename(os.readlink(f"/proc/{process}/exe"))
-    except OSError:
-        return False
-    return executable.removesuffix(" (deleted)") in _SHELLS
-
-
-def send_signal(processes: list[int], number: int) -> None:
+def send_signal(processes: Iterable[int], number: int) -> None:
     """Signal those of the processes that still exist."""
     for process in processes:
         with contextlib.suppress(ProcessLookupError, PermissionError):

@@ -15,15 +15,24 @@ class Request(NamedTuple):
 
     id: str
     then_exit: bool
+    awaits_stop: bool = False
+    """The requester will send a stop signal after the save, and the exit is to wait for that."""
 
 
-def write_request(path: Path | str, *, request_id: str, then_exit: bool) -> None:
+def write_request(
+    path: Path | str, *, request_id: str, then_exit: bool, awaits_stop: bool = False
+) -> None:
     """Ask for a save. The hook answers each id once; removing the file withdraws the request.
 
     Raises:
         OSError: the file cannot be written.
     """
-    fields = {"schema": REQUEST_SCHEMA, "id": request_id, "then_exit": then_exit}
+    fields = {
+        "schema": REQUEST_SCHEMA,
+        "id": request_id,
+        "then_exit": then_exit,
+        "awaits_stop": awaits_stop,
+    }
     replace_file(Path(path), json.dumps(fields).encode(), mode=0o644)
 
 
@@ -32,4 +41,8 @@ def read_request(path: Path) -> Request | None:
     fields = read_document(path, REQUEST_SCHEMA)
     if fields is None or not isinstance(fields.get("id"), str):
         return None
-    return Request(fields["id"], then_exit=fields.get("then_exit") is True)
+    return Request(
+        fields["id"],
+        then_exit=fields.get("then_exit") is True,
+        awaits_stop=fields.get("awaits_stop") is True,
+    )

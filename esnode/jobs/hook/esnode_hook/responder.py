@@ -89,7 +89,7 @@ class Responder:
         self.status.follow_steps()
         # A shell script may have continued with its next command, although the job is stopping.
         if self._has_joined and any(self.ranks.gather(self._is_job_stopping())):
-            self._exit()
+            self._exit(has_saved=False)
 
     def poll(self, step: int, save: Callable[[], object]) -> None:
         """Call `save` if the ranks agree that it is requested. May end the process."""
@@ -118,7 +118,7 @@ class Responder:
         self.status.update(saved_step=step, saved_at_unix_seconds=time.time(), reason=None)
         if self._may_exit(current):
             self._log(f"saved at step {step}; exiting")
-            self._exit()
+            self._exit(has_saved=True)
         self._log(f"saved at step {step}")
 
     def on_all_ranks(self, action: Callable[[], object]) -> None:
@@ -186,7 +186,7 @@ class Responder:
             for report in reports
         )
 
-    def _exit(self) -> None:
+    def _exit(self, *, has_saved: bool) -> None:
         with contextlib.suppress(Exception):
             self.before_exit()
         self.status.close()
@@ -196,7 +196,10 @@ class Responder:
         with contextlib.suppress(Exception):
             self.ranks.gather(None)  # a launcher kills all ranks when the first one exits
         self.ranks.close()
-        leave()
+        # No stop signal will come if only the launcher of another host has made the request.
+        request = self._request()
+        awaits_stop = has_saved and request is not None and request.awaits_stop
+        leave(self.settings.request_file if awaits_stop else None)
 
     def _is_last_to_save(self) -> bool:
         """Return whether no other training of the job still writes to the hook's folder."""

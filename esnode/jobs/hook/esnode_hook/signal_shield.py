@@ -1,7 +1,7 @@
 """Keeps the scheduler's signal from ending a Python process while the job saves a checkpoint.
 
-Slurm signals every process of a step: launchers such as torchrun, the ranks and their DataLoader
-workers. A handler cannot see who sent a signal. It therefore waits a moment for `esnode
+Slurm or systemd may signal every process of a job: launchers such as torchrun, the ranks and their
+DataLoader workers. A handler cannot see who sent a signal. It therefore waits a moment for `esnode
 instrument`, which gets the scheduler's signal too, to say whether the job is saving. Any other
 signal then has its usual effect.
 
@@ -29,6 +29,8 @@ PASSING_FILE = "passing"
 """Exists once the launcher has got a signal that is to have its usual effect."""
 RUNNING_ON_FILE = "running-on"
 """Exists while SIGUSR1, the warning of a time limit, is not to end a program without a handler."""
+SPARED_FILE = "spared-{pid}"
+"""Written by a process that runs on after the warning, because it has no handler."""
 
 _DECISION_SECONDS = 1.0
 _POLL_SECONDS = 0.01
@@ -43,6 +45,7 @@ class _Shield:
         self._handlers: dict[int, Any] = {}
         """The handlers that the program believes to be in place."""
         self._has_handled_warning = False
+        self._deciding: set[int] = set()
         self._masks = threading.local()
 
     def install(self) -> None:
@@ -71,19 +74,36 @@ class _Shield:
         return self._handlers.get(signalnum, self._get_handler(signalnum))
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
-        if self._is_job_saving():
-            _discard_output_without_reader()
-            return
+        if number in self._deciding:
+            return  # the launcher has repeated the scheduler's signal
+        self._deciding.add(number)
+        try:
+            is_saving = self._is_job_saving()
+            if is_saving or os.path.exists(os.path.join(self._folder, PASSING_FILE)):
+                _discard_output_without_reader()
+        finally:
+            self._deciding.discard(number)
+        if not is_saving:
+            self._deliver(number, frame)
+
+    def _deliver(self, number: int, frame: FrameType | None) -> None:
         handler = self._handlers[number]
         is_warning = number == signal.SIGUSR1 and not self._has_handled_warning
         if callable(handler):
             self._has_handled_warning |= is_warning  # the handler may raise the signal again
             handler(number, frame)
         elif is_warning and os.path.exists(os.path.join(self._folder, RUNNING_ON_FILE)):
-            _discard_output_without_reader()
+            self._report_spared()
         else:
             self._set_handler(number, signal.SIG_DFL)
             os.kill(os.getpid(), number)
+
+    def _report_spared(self) -> None:
+        path = os.path.join(self._folder, SPARED_FILE.format(pid=os.getpid()))
+        try:
+            os.close(os.open(path, os.O_WRONLY | os.O_CREAT, 0o644))
+        except OSError:
+            return  # the scripts above this process then stop when it exits
 
     def _is_job_saving(self) -> bool:
         deadline = time.monotonic() + _DECISION_SECONDS

@@ -12,7 +12,7 @@ import os
 import threading
 from typing import TYPE_CHECKING, Any
 
-from . import formats, job_notes, process_reports
+from . import formats, job_notes, process_reports, saved_training
 from .files import replace_file
 from .messages import describe, log
 
@@ -52,6 +52,7 @@ class StatusFile:
             verdict_reason=None,
             is_first_rank=is_first_rank,
             sets_hash_seed=settings.sets_hash_seed,
+            can_await_stop=saved_training.CAN_WAIT,
         )
         # Only the first rank reads the job's folder here. The folder may not exist yet, and another
         # rank's NFS client would cache that it is missing.

@@ -1,7 +1,8 @@
 """A small training inside a shell script. Files in its directory steer its save.
 
 Its *style* is how it saves: through the `hook`, on a `signal` with an exit, or on a signal after
-which it is to `continue`. A `periodic` training answers no request.
+which it is to `continue`. A `terminate` training saves and exits on SIGTERM only. A `periodic`
+training answers no request.
 """
 
 import contextlib
@@ -30,7 +31,8 @@ def save(*_):
     os.system("mkdir -p out && echo weights >out/last.pt")
     print("saved")
 
-def save_and_exit(*_):
+def save_and_exit(number, _):
+    signal.signal(number, lambda *_: os._exit(1))  # a second signal means "now"
     save()
     sys.exit(int(os.environ.get("CODE_AFTER_SAVE", 0)))
 
@@ -40,14 +42,19 @@ def save_and_continue(*_):
 
 if sys.argv[1] in ("signal", "continue"):
     signal.signal(signal.SIGUSR1, save_and_exit if sys.argv[1] == "signal" else save_and_continue)
+if sys.argv[1] == "terminate":
+    signal.signal(signal.SIGTERM, save_and_exit)
 for step in itertools.takewhile(lambda _: not os.path.exists("finish"), itertools.count()):
     if sys.argv[1] == "hook":
         sys.modules["esnode_hook"].checkpoint_if_requested(step, save)
-    if step == 1:
+    if step == 10:  # by now, no process of the script looks like a command of a trap
         print("training")
     time.sleep(0.02)
 """
 NEXT = "echo published; rm -r out"
+POD = {"KUBERNETES_SERVICE_HOST": "127.0.0.1"}
+DEFAULT_SLURM = "ProctrackType = proctrack/cgroup"
+SLURM_SIGNALS_ALL = "ProctrackType = proctrack/linuxproc"
 
 
 def start(jobs, wrapper, style, checkpoint=(), **fields):
@@ -71,12 +78,30 @@ def is_suspended(pid):
     return psutil.Process(pid).status() == psutil.STATUS_STOPPED
 
 
+def is_held(pid, style):
+    """Return whether a script cannot continue after a save, until it gets its stop signal."""
+    if style != "hook":
+        return is_suspended(pid)
+    names = [process.name() for process in psutil.Process(pid).children(recursive=True)]
+    return "esnode-saved" in names and not is_suspended(pid)
+
+
+def slurm_variables(folder, config):
+    """Return the variables of a Slurm job whose `scontrol` prints this configuration, or fails."""
+    scontrol = folder / "programs" / "scontrol"
+    scontrol.parent.mkdir()
+    answer = "exit 1" if config is None else f"echo '{config}'"
+    scontrol.write_text(f"#!/bin/sh\ntouch {folder}/asked; {answer}\n")
+    scontrol.chmod(0o755)
+    return {"SLURM_JOB_ID": "7", "PATH": f"{scontrol.parent}:{os.defpath}"}
+
+
 @contextlib.contextmanager
-def under_esnode_instrument(folder, wrapper, **variables):
+def under_esnode_instrument(folder, wrapper, style="hook", **variables):
     """Start the wrapper as another scheduler would; yield the process once it trains."""
     install(folder / "hook")
     launcher = [sys.executable, "-S", "hook", "--checkpoint=out", "--job-id=run1", "--"]
-    command = [*launcher, "bash", "-c", wrapper, "-", sys.executable, "-uc", TRAINING, "hook"]
+    command = [*launcher, "bash", "-c", wrapper, "-", sys.executable, "-uc", TRAINING, style]
     environment = {"PATH": os.defpath, **variables}
     with subprocess.Popen(
         command, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True

@@ -17,6 +17,7 @@ from esnode.federation.stop_notices import StopNotices
 from esnode.jobs import engine_health
 from esnode.jobs.process import launch
 from esnode.jobs.supervisor import loop
+from esnode.jobs.supervisor.attempt import Event, Step
 from simulations.fleet import Fleet
 from simulations.observations import view_of
 from tests.support.harness.agent.agents import clean_environment
@@ -100,13 +101,15 @@ class TimedSupervisor(loop.JobSupervisor):
         monkeypatch.setattr(loop, "monotonic_seconds", lambda: self.now)
         monkeypatch.setattr(loop, "read_fence", lambda: self.fence)
         monkeypatch.setattr(loop, "start_ticks", lambda pid: 0)
+        monkeypatch.setattr(loop, "is_system_stopping", lambda: False)
         restart = {"backoff_seconds": 1, "backoff_seconds_max": launch.RESTART_BACKOFF_SECONDS_MAX}
+        restart |= {"policy": "always", "maximum": 100, "reset_after_seconds": 600}
         super().__init__({
             "job": "", "epoch": 1, "attempt": 1, "uid": 0, "gid": 0, "restart": restart,
             "stop": {"signal": "TERM", "grace_seconds": 10, **stop},
             "logs": {"bytes_max": 1, "files": 1}, "cgroup": {"kind": "none", "paths": []},
         })  # fmt: skip
-        self.begin()
+        self.handle(Event.START)
         self.run_due_timers()
 
     def run_until(self, condition):
@@ -120,7 +123,7 @@ class TimedSupervisor(loop.JobSupervisor):
         return 1
 
     def kill(self):
-        self.killed_at, self.kill_at = self.now, None
+        self.killed_at = self.now
 
     def find_processes(self):
         return {}
@@ -130,6 +133,9 @@ class TimedSupervisor(loop.JobSupervisor):
     def find_by_environment(self, near):
         return {}
 
+    def _handle_signals(self):
+        """No signal arrives."""
+
     def persist(self):
         """Write no state file."""
 
@@ -137,8 +143,9 @@ class TimedSupervisor(loop.JobSupervisor):
 def test_restart_backoff_doubles_up_to_a_minute(monkeypatch):
     supervisor = TimedSupervisor(monkeypatch)
     for _ in range(8):
-        supervisor.wait_for_restart(1)
-        supervisor.run_until(lambda: supervisor.restart_at is None)
+        supervisor.command_exited(1)
+        supervisor.handle(Event.ALL_EXITED)
+        supervisor.run_until(lambda: supervisor.attempt.step is Step.STARTING)
 
     pauses = [after - before for before, after in pairwise(supervisor.starts)]
     assert pauses == [1, 2, 4, 8, 16, 32, 60, 60]
@@ -155,7 +162,7 @@ def test_raised_fence_kills_at_once_on_a_signal_or_at_the_next_poll(
 
     supervisor.run_until(lambda: supervisor.killed_at is not None)
 
-    assert (supervisor.stop_reason, supervisor.killed_at) == ("fenced", seconds)
+    assert (supervisor.attempt.reason, supervisor.killed_at) == ("fenced", seconds)
 
 
 def test_job_that_ignores_its_time_limit_is_killed_after_the_grace_period(monkeypatch):

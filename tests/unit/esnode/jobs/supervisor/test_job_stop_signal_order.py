@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from esnode.jobs.supervisor import loop
+from esnode.jobs.supervisor.attempt import Attempt, Event, Step
 from esnode.jobs.supervisor.loop import JobSupervisor
 
 LAUNCH: dict[str, Any] = {
@@ -42,10 +43,11 @@ def test_job_is_signalled_before_the_process_scan_and_gets_its_full_grace(
     monkeypatch.setattr(
         loop, "signal_each", lambda found, number: done.append((number.name, list(found)))
     )
+    monkeypatch.setattr(JobSupervisor, "persist", lambda self: None)
     one = JobSupervisor(LAUNCH)
-    monkeypatch.setattr(one, "persist", lambda: None)
+    one.attempt = Attempt(step=Step.RUNNING)
 
-    one.end("stopped")
+    one.handle(Event.STOP)
 
     assert done == [
         ("SIGTERM", [7]),
@@ -54,4 +56,4 @@ def test_job_is_signalled_before_the_process_scan_and_gets_its_full_grace(
         ("SIGTERM", [8]),
         ("SIGCONT", [8]),
     ]
-    assert one.kill_at == 150.0
+    assert one.step_due_at == 150.0
