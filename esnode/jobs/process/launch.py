@@ -54,15 +54,14 @@ from esnode.jobs.process.inheritance import Inheritance
 from esnode.jobs.process.ports import MASTER_VARIABLES, on_own_port
 from esnode.jobs.process.resume_arguments import resume_launch
 from esnode.jobs.process.terminal import SUPERVISOR_SILENCE_SECONDS
+from esnode.jobs.supervisor.launch_file import LAUNCH_SCHEMA, Launch
 from esnode.jobs.supervisor.output_record import FALLBACK_FOLDER
 from esnode.jobs.supervisor.requests import TIME_LIMIT_FILE
+from esnode.jobs.supervisor.state_file import STATE_FILE, STATE_SCHEMA
 
 if TYPE_CHECKING:
     from esnode.jobs.process.training_hook import TrainingHook
 
-LAUNCH_SCHEMA = "esnode.job_launch/1"
-STATE_SCHEMA = "esnode.job_state/1"
-STATE = "state.json"
 FENCE = "fence"
 """Holds the latest epoch that was started on this node."""
 LOCK = "lock"
@@ -176,7 +175,7 @@ def launch_document(
     inherited: Inheritance | None = None,
     ports: Mapping[str, str] | None = None,
     sockets: Mapping[str, str] | None = None,
-) -> dict[str, Any]:
+) -> Launch:
     """Build the launch file's content. Raises `StartRefused` if the spec cannot run."""
     spec = job.spec
     assert spec is not None
@@ -356,7 +355,7 @@ def _environment(
 
 def read_state(folder: Path) -> SupervisorState | None:
     """Read the supervisor's state; None if there is none. Raises `StateUnreadable`."""
-    path = folder / STATE
+    path = folder / STATE_FILE
     try:
         document = json.loads(path.read_bytes())
         _check_schema(path, document["schema"])

@@ -57,6 +57,7 @@ from esnode.jobs.process.output import mark_epoch, output_size
 from esnode.jobs.process.ports import JobPorts
 from esnode.jobs.process.resume_arguments import added_arguments
 from esnode.jobs.process.signal_handlers import flatten, process_tree
+from esnode.jobs.supervisor.state_file import STATE_FILE
 
 if TYPE_CHECKING:
     from esnode.jobs.process.checkpointing import Checkpointer
@@ -181,7 +182,7 @@ class LocalProcesses:
 
     def _left_no_trace(self, job: Job) -> bool:
         """Return whether a timed-out launch left no state and no processes."""
-        is_state_there = (self._folder / job.id / launch.STATE).exists()
+        is_state_there = (self._folder / job.id / STATE_FILE).exists()
         return not is_state_there and not self.why_not_dead(job)
 
     def _prepare(self, folder: Path, job: Job) -> None:
@@ -198,7 +199,7 @@ class LocalProcesses:
         if job.spec is not None and job.spec.checkpoint == "app":
             stop_signal = signal.Signals[f"SIG{job.spec.stop_signal}"]
             bash_startup.write_startup_file(folder, stop_signal, dict(job.spec.environment))
-        (folder / launch.STATE).unlink(missing_ok=True)
+        (folder / STATE_FILE).unlink(missing_ok=True)
         (folder / launch.STOP_REQUEST).unlink(missing_ok=True)
         mark_epoch(folder, job.epoch)
         replace_file(folder / launch.FENCE, f"{job.epoch}\n".encode())
@@ -491,7 +492,7 @@ def _last_seen_unix_seconds(folder: Path, state: launch.SupervisorState) -> floa
     if seconds := state.ended_unix_seconds or state.written_unix_seconds:
         return seconds
     try:
-        return (folder / launch.STATE).stat().st_mtime
+        return (folder / STATE_FILE).stat().st_mtime
     except OSError:
         return 0.0
 

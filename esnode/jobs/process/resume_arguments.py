@@ -5,14 +5,14 @@ These arguments, such as `--resume ckpt/last.pt`, make a program load its own ch
 
 import shlex
 from pathlib import Path
-from typing import Any
 
 from esnode.jobs.model.job import Job
 from esnode.jobs.process.start_records import read_start_record
+from esnode.jobs.supervisor.launch_file import ResumeSettings
 from esnode.jobs.supervisor.resume import ADDED_FILE
 
 
-def resume_launch(job: Job) -> dict[str, Any] | None:
+def resume_launch(job: Job) -> ResumeSettings | None:
     """Return the launch file's key `resume`; None for a job without resume arguments."""
     assert job.spec is not None
     if not job.spec.resume_arguments:

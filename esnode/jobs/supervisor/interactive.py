@@ -18,6 +18,7 @@ from abc import ABC, abstractmethod
 from typing import Any
 
 from esnode.base.clock import monotonic_seconds
+from esnode.jobs.supervisor.launch_file import Launch
 
 SOCKET_FILE = "terminal.sock"
 END_FILE = "terminal-end.json"
@@ -146,7 +147,7 @@ class Relay(ABC):
 class InteractiveTerminal(Relay):
     """Holds one terminal of a job."""
 
-    def __init__(self, launch: dict[str, Any]) -> None:
+    def __init__(self, launch: Launch) -> None:
         """Raises `OSError`."""
         import termios  # imported late: Windows lacks it
 
@@ -159,6 +160,7 @@ class InteractiveTerminal(Relay):
         os.fchmod(self.job_fd, 0o600)
         if os.geteuid() == 0:
             os.fchown(self.job_fd, launch["uid"], launch["gid"])
+        assert launch["interactive"]
         super().__init__(float(launch["interactive"]["timeout_seconds"]))
 
     def readers(self, *, is_stopping: bool) -> list[int]:

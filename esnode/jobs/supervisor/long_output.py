@@ -13,6 +13,7 @@ import signal
 import stat
 from typing import Any
 
+from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.output_record import (
     FALLBACK_FOLDER,
     RECORD_FILE,
@@ -33,7 +34,7 @@ _ROTATED = "logs.size and logs.files limit this job's log"
 class LongOutput:
     """The supervisor's side. The job's directory must be the working directory."""
 
-    def __init__(self, launch: dict[str, Any]) -> None:
+    def __init__(self, launch: Launch) -> None:
         self._launch = launch
         self._name: str = launch["logs"].get("kept_name", "")
         """Empty if the job's old output is deleted."""

@@ -14,7 +14,6 @@ supervisor exits.
 import os
 import select
 import signal
-from typing import Any
 
 from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.base.oom import OOM_WARNING, count_oom_kills
@@ -37,6 +36,7 @@ from esnode.jobs.supervisor.attempt import (
 )
 from esnode.jobs.supervisor.container_memory import ContainerMemory
 from esnode.jobs.supervisor.interactive import InteractiveTerminal
+from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.output import RotatingLog
 from esnode.jobs.supervisor.processes import (
     Cgroup,
@@ -100,7 +100,7 @@ class JobSupervisor:
     attribute is a timer on the monotonic clock. `state` is the content of the state file.
     """
 
-    def __init__(self, launch: dict[str, Any]) -> None:
+    def __init__(self, launch: Launch) -> None:
         self.launch = launch
         # These two are too large for every supervisor, so only the jobs that need them load them.
         if launch.get("resume"):
@@ -123,7 +123,7 @@ class JobSupervisor:
         """Pipe that closes on a successful exec, or carries the start error."""
         self.stop_signal = signal.Signals["SIG" + launch["stop"]["signal"]]
         self.grace_seconds = float(launch["stop"]["grace_seconds"])
-        self.restart = dict(launch["restart"])
+        self.restart = launch["restart"]
         self.start_error = ""
         self.step_due_at: float | None = None
         """The timer of the attempt's present step."""
@@ -603,7 +603,7 @@ class JobSupervisor:
                 self.persist_at = self.kept_at + RETRY_SECONDS
 
 
-def _fork_session(launch: dict[str, Any], cgroup: Cgroup, folder: str, has_terminal: bool) -> int:
+def _fork_session(launch: Launch, cgroup: Cgroup, folder: str, has_terminal: bool) -> int:
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # as in `JobSupervisor.fork`
     try:
         if pid := os.fork():

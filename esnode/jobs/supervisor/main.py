@@ -27,9 +27,9 @@ for _ in "supervisor", "jobs", "esnode":
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
 from esnode.jobs.supervisor import socket_directory as _socket_directory  # noqa: E402  # needs the path
+from esnode.jobs.supervisor.launch_file import LAUNCH_SCHEMA, Launch  # noqa: E402  # needs the path
 from esnode.jobs.supervisor.loop import JobSupervisor, read_fence  # noqa: E402  # needs the path
 
-LAUNCH_SCHEMA = "esnode.job_launch/1"
 EXIT_BAD_LAUNCH = 65
 EXIT_NOT_NOW = 71
 EXIT_TAKEN = 75
@@ -49,7 +49,7 @@ def main(arguments: list[str]) -> int:
     try:
         path = arguments[1]
         with open(path, encoding="utf-8") as file:
-            launch = json.load(file)
+            launch: Launch = json.load(file)
         if launch["schema"] != LAUNCH_SCHEMA:
             _print_error(
                 f"{path}: is {launch['schema']}, not {LAUNCH_SCHEMA}: another version wrote it"

@@ -1,15 +1,15 @@
 """Writes job logs. A full disk never blocks or kills the job."""
 
 import os
-from typing import Any
 
+from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.long_output import LongOutput
 
 
 class RotatingLog:
     """A size-rotated log. Output that cannot be written is dropped and counted."""
 
-    def __init__(self, launch: dict[str, Any]) -> None:
+    def __init__(self, launch: Launch) -> None:
         self.size_max = int(launch["logs"]["bytes_max"])
         self.files = int(launch["logs"]["files"])
         self.owner = (launch["uid"], launch["gid"])

@@ -10,6 +10,7 @@ import struct
 from typing import Any
 
 from esnode.jobs.supervisor.interactive import OUTPUT_BYTES_MAX, SIGNALS, Relay
+from esnode.jobs.supervisor.launch_file import Launch
 
 _HEADER = struct.Struct("!BI")
 _STDOUT, _STDERR = 1, 2
@@ -33,7 +34,7 @@ def take_pieces(received: bytearray) -> list[tuple[int, bytes]]:
 class Pipes(Relay):
     """Relays three pipes. The command's ends stay open here, so that no pipe reports its end."""
 
-    def __init__(self, launch: dict[str, Any], timeout_seconds: float) -> None:
+    def __init__(self, launch: Launch, timeout_seconds: float) -> None:
         job_input, self._input_fd = os.pipe()
         output, job_output = os.pipe()
         errors, job_errors = os.pipe()

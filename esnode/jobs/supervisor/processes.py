@@ -8,11 +8,11 @@ import os
 import signal
 import time
 from collections.abc import Callable, Container
-from typing import Any
 
 from esnode.base.syscalls import pidfd_open, pidfd_send_signal
 from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.hook.esnode_hook.process_tree import ProcessSet, start_ticks
+from esnode.jobs.supervisor.launch_file import Launch
 
 HOLD_ROUNDS = 10
 """Rescans for newly forked processes per kill attempt."""
@@ -28,7 +28,7 @@ def epoch_of(written: bytes) -> int:
 class Cgroup:
     """The job's cgroups, if any."""
 
-    def __init__(self, launch: dict[str, Any]) -> None:
+    def __init__(self, launch: Launch) -> None:
         self.kind = launch["cgroup"]["kind"]
         self.paths = [str(path) for path in launch["cgroup"]["paths"]]
 

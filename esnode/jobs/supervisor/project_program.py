@@ -26,7 +26,7 @@ def answer(request: dict[str, Any]) -> object:
     if request["action"] == "try_mounts":  # with the agent's rights, and no file of a user
         return why_cannot_mount(request["folder"])
     import_late_modules()
-    take_user(request)
+    take_user({"uid": request["uid"], "gid": request["gid"], "groups": request["groups"]})
     submitted = SubmittedFiles(*request["submitted"])
     if request["action"] == "find_lost":
         return has_lost_file(submitted)

@@ -5,7 +5,8 @@ The supervisor looks for them whenever it reads the fence, so it needs no socket
 
 import json
 import os
-from typing import Any
+
+from esnode.jobs.supervisor.launch_file import Launch
 
 TIME_LIMIT_FILE = "time-limit.json"
 SESSIONS_FOLDER = "sessions"
@@ -15,7 +16,7 @@ WITH_PIPES = ".pipes"
 SESSIONS_MAX = 32
 
 
-def stop_after_seconds(launch: dict[str, Any]) -> float | None:
+def stop_after_seconds(launch: Launch) -> float | None:
     """Return how long after its start the supervisor stops the job; None for never."""
     try:
         with open(TIME_LIMIT_FILE, encoding="ascii") as file:

@@ -8,18 +8,19 @@ import contextlib
 import json
 import os
 from pathlib import Path
-from typing import Any
 
 from esnode.jobs.hook.esnode_hook import resume_arguments
 from esnode.jobs.hook.esnode_hook.environment import RESUME_ARGUMENTS
+from esnode.jobs.supervisor.launch_file import Launch
 
 ADDED_FILE = "resume-arguments.json"
 """In the job's directory: the arguments that the last start has added."""
 
 
-def add_arguments(launch: dict[str, Any], record: int | None) -> None:
+def add_arguments(launch: Launch, record: int | None) -> None:
     """Change the launch's command and environment, in the child's own copy."""
     resume = launch["resume"]
+    assert resume is not None
     added = []
     if resume["has_started"]:
         folder, workdir = Path(resume["folder"]), Path(launch["workdir"])

@@ -11,9 +11,9 @@ import json
 import os
 import select
 import signal
-from typing import Any
 
 from esnode.jobs.supervisor.interactive import InteractiveTerminal, Relay
+from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.pipes import Pipes
 from esnode.jobs.supervisor.processes import Cgroup
 from esnode.jobs.supervisor.spawn import ERROR_BYTES_MAX, exec_job, reset_signals
@@ -21,17 +21,18 @@ from esnode.jobs.supervisor.spawn import ERROR_BYTES_MAX, exec_job, reset_signal
 _SILENCE_SECONDS = 600.0
 """A client makes no exchange while its own output is blocked, as in `| less`."""
 _POLL_SECONDS = 1.0
-_ONLY_FOR_THE_JOB = ("resume", "files", "notes", "log_copy", "interactive")
 
 
-def run_session(launch: dict[str, Any], cgroup: Cgroup, folder: str, *, has_terminal: bool) -> None:
+def run_session(launch: Launch, cgroup: Cgroup, folder: str, *, has_terminal: bool) -> None:
     """Relay the command until it exits or its client has gone. Call with all signals blocked."""
     reset_signals()
     signal.signal(signal.SIGPIPE, signal.SIG_IGN)
     # The supervisor's lock must not outlive the supervisor.
     os.closerange(3, max(map(int, os.listdir("/proc/self/fd"))) + 1)
     os.chdir(folder)
-    launch = {key: value for key, value in launch.items() if key not in _ONLY_FOR_THE_JOB}
+    launch = launch.copy()
+    # These apply only to the job's own command.
+    launch.update({"resume": None, "files": {}, "notes": [], "log_copy": "", "interactive": False})
     relay: InteractiveTerminal | Pipes
     if has_terminal:
         launch["interactive"] = {"timeout_seconds": _SILENCE_SECONDS}
@@ -73,7 +74,7 @@ def _serve(relay: Relay) -> bool:
     return not (relay.is_abandoned or relay.has_hung_up)
 
 
-def _environment(launch: dict[str, Any], terminal_type: str | None) -> dict[str, str]:
+def _environment(launch: Launch, terminal_type: str | None) -> dict[str, str]:
     environment = dict(launch.get("exec_environment") or launch["environment"])
     environment["PATH"] = launch["environment"]["PATH"]  # with the wrappers of container programs
     if terminal_type:

@@ -9,8 +9,9 @@ import fcntl
 import os
 import resource
 import signal
-from typing import Any, NoReturn
+from typing import NoReturn
 
+from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.processes import Cgroup
 from esnode.jobs.supervisor.scripts import program_path, script_problem
 from esnode.jobs.supervisor.user import take_user
@@ -23,7 +24,7 @@ ERROR_BYTES_MAX = 4000
 """Below PIPE_BUF, so the write is atomic."""
 
 
-def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int) -> NoReturn:
+def exec_job(launch: Launch, cgroup: Cgroup, output: int, error_fd: int) -> NoReturn:
     """Exec the job, or write the error to `error_fd` and exit.
 
     Call with all signals blocked.
@@ -129,7 +130,7 @@ def reset_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-def _set_up_process(launch: dict[str, Any], output: int) -> None:
+def _set_up_process(launch: Launch, output: int) -> None:
     if launch["cpus"]:
         os.sched_setaffinity(0, launch["cpus"])
     _take_priority(int(launch["nice"]))
@@ -156,7 +157,7 @@ def _take_limits(soft_limits: dict[str, int]) -> None:
         resource.setrlimit(kind, (soft, resource.getrlimit(kind)[1]))
 
 
-def leave_processes_to_the_agent(launch: dict[str, Any]) -> None:
+def leave_processes_to_the_agent(launch: Launch) -> None:
     """RLIMIT_NPROC counts all tasks of a user, and so the agent's if the job has the same user."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NPROC)
     if launch["uid"] == os.geteuid() != 0 and soft != resource.RLIM_INFINITY:

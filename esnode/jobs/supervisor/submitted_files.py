@@ -15,12 +15,12 @@ import os
 import socket
 import stat
 import struct
-from collections.abc import Mapping
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX
 from esnode.jobs.project.rules import FILES_MAX
 from esnode.jobs.project.start import Cover, JobHeld, SubmittedFiles, restore_files
+from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.private_mounts import PrivateMounts, why_cannot_mount
 from esnode.jobs.supervisor.user import take_user
 
@@ -49,7 +49,7 @@ def import_late_modules() -> None:
     import hashlib  # noqa: F401  # for `digest_of`
 
 
-def restore(launch: Mapping[str, Any], record: int | None) -> bytes:
+def restore(launch: Launch, record: int | None) -> bytes:
     """Show this process and its descendants the submitted version of each edited file.
 
     A file keeps its path, so `__file__`, `$0`, imports and spawned workers behave as in the user's
@@ -74,7 +74,7 @@ def restore(launch: Mapping[str, Any], record: int | None) -> bytes:
 
 
 def _ask_user(
-    launch: Mapping[str, Any], record: int | None, mounts: PrivateMounts | None, problem: str | None
+    launch: Launch, record: int | None, mounts: PrivateMounts | None, problem: str | None
 ) -> tuple[bytes, bytes]:
     """Serve a child's covers, and return the kind and the text of its last message."""
     own_end, childs_end = socket.socketpair()
@@ -166,7 +166,7 @@ class _RemoteMounter:
         os._exit(0)
 
 
-def _run_child(launch: Mapping[str, Any], record: int | None, mounter: _RemoteMounter) -> NoReturn:
+def _run_child(launch: Launch, record: int | None, mounter: _RemoteMounter) -> NoReturn:
     try:
         take_user(launch)
         submitted = SubmittedFiles(

@@ -1,12 +1,13 @@
 """Opens the terminal or pipe that a job writes to."""
 
 import os
-from typing import Any
+
+from esnode.jobs.supervisor.launch_file import Launch
 
 _TERMINAL_SIZE = (24, 120)
 
 
-def open_output(launch: dict[str, Any]) -> tuple[int, int]:
+def open_output(launch: Launch) -> tuple[int, int]:
     """Return the supervisor's and the job's end of the job's output.
 
     Programs buffer a pipe, and a signal discards that buffer. They write each line to a terminal.
@@ -19,7 +20,7 @@ def open_output(launch: dict[str, Any]) -> tuple[int, int]:
     return ends
 
 
-def _open_terminal(launch: dict[str, Any]) -> tuple[int, int]:
+def _open_terminal(launch: Launch) -> tuple[int, int]:
     import termios  # imported late: Windows lacks it
     import tty
 

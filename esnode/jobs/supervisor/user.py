@@ -2,14 +2,14 @@
 
 import ctypes
 import os
-from collections.abc import Mapping
-from typing import Any
+
+from esnode.jobs.supervisor.launch_file import LaunchUser
 
 PR_SET_NO_NEW_PRIVS = 38
 """Source: linux/prctl.h."""
 
 
-def take_user(launch: Mapping[str, Any]) -> None:
+def take_user(launch: LaunchUser) -> None:
     """Switch this process to the job's user, and forbid it to gain privileges.
 
     The user chooses which files are mounted for a job, so a setuid program must have no effect.

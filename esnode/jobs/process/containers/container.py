@@ -11,9 +11,9 @@ job's name and the job's label: an image made from it inherits the label.
 import contextlib
 import re
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -26,6 +26,7 @@ from esnode.jobs.process.adapters import AdapterFailed, StartRefused
 from esnode.jobs.process.containers.arguments import AGENT_LABEL, JOB_LABEL
 from esnode.jobs.process.containers.client import EngineClient, EngineFailed
 from esnode.jobs.process.signal_handlers import JobProcess, flatten, subtree
+from esnode.jobs.supervisor.launch_file import Launch
 
 RECORD_FILE = "container.json"
 _ENDED_STATES = ("exited", "dead", "stopped")
@@ -75,9 +76,7 @@ class Container:
         """When `why_not_ended` may next ask the engine, and its last result."""
 
     @classmethod
-    def prepare(
-        cls, folder: Path, launch: Mapping[str, Any], client: Sequence[str], name: str
-    ) -> "Container":
+    def prepare(cls, folder: Path, launch: Launch, client: Sequence[str], name: str) -> "Container":
         """Check the engine, free the name and record the container that is about to start.
 
         Raises:

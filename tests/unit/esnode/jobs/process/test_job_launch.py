@@ -13,12 +13,12 @@ import pytest
 from esnode.jobs.process.adapters import JobAllocation, StartRefused
 from esnode.jobs.process.gpu_environment import visible_devices
 from esnode.jobs.process.launch import (
-    LAUNCH_SCHEMA,
     ProcessIdentity,
     StateUnreadable,
     launch_document,
     read_state,
 )
+from esnode.jobs.supervisor.launch_file import LAUNCH_SCHEMA
 from tests.support.builders.job_records import JOB
 from tests.support.builders.running_jobs import JOB_HERE, SPEC
 
