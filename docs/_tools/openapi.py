@@ -13,7 +13,7 @@ from esnode.model.documents.cluster import ClusterStatus
 from esnode.model.documents.control import ControlStatus
 from esnode.model.documents.status import NodeStatus
 from esnode.model.routes.cluster import READ_FROM_NODE
-from esnode.model.routes.jobs import FORWARD
+from esnode.model.routes.jobs import FORWARD_REQUEST
 from esnode.model.routes.route import Route
 from esnode.model.routes.table import DECLARED, ROUTES
 
@@ -62,7 +62,9 @@ def describe_api(api: dict[str, Any]) -> dict[str, Any]:
     for declared, reference in zip(DECLARED, references, strict=True):
         responses[declared.name].append(_document(declared.schema, reference))
     responses[READ_FROM_NODE.name] = _relayed(responses, lambda one: one.peer_query is not None)
-    responses[FORWARD.name] = _relayed(responses, lambda one: one.forwarded_role is not None)
+    responses[FORWARD_REQUEST.name] = _relayed(
+        responses, lambda one: one.forwarded_role is not None
+    )
     paths: dict[str, dict[str, Any]] = {}
     for tag, routes in api["routes"].items():
         for route, text in routes.items():

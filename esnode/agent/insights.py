@@ -16,11 +16,9 @@ import trio
 from cluster.status.conditions import Condition, ConditionDocument
 from esnode.agent.api import aiops as aiops_api
 from esnode.agent.api import minute_history as _minute_history
-from esnode.agent.api.cluster import EVENTS_SCHEMA
 from esnode.agent.api.query_string import BadQuery, parse_query
-from esnode.agent.api.responses import error_response, json_response
 from esnode.agent.api.snapshot_cache import SnapshotCache
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.agent.controller import Controller
 from esnode.agent.web_view import LazyWebView
 from esnode.base.clock import unix_seconds
@@ -36,8 +34,12 @@ from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecord
 from esnode.insights.history.timeline import EventFilter
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.job import Job
+from esnode.model.documents.control import AlertTest
+from esnode.model.documents.events import ClusterEventList
 from esnode.model.documents.status_rows import HistoryState
 from esnode.model.readings.snapshot import Snapshot
+from esnode.model.routes.cluster import TIMELINE
+from esnode.model.routes.node import AIOPS, DEMAND, HISTORY, HISTORY_EXPORT, TEST_ALERT
 from esnode.power.node.controller import PowerController
 from esnode.power.node.view import (
     cap_watts_of,
@@ -156,26 +158,26 @@ class Insights:
         """Add the read-only routes, and the web view that renders them."""
         app.browser_route = LazyWebView(app)
         app.explain(BadQuery, lambda error: error_response(str(error), 400, "bad-order"))
-        app.get("/v1/aiops")(self._aiops_api.get)
-        app.get("/v1/cluster/timeline")(self._get_timeline)
+        app.serve(AIOPS)(self._aiops_api.get)
+        app.serve(TIMELINE)(self._get_timeline)
         self._minutes_api.add_routes(app)
         if self.recorder:
             from esnode.agent.api.history import HistoryApi
 
             HistoryApi(self.recorder).add_routes(app)
         else:
-            app.get("/tsdb/export")(_history_is_off)
-            app.get("/v1/history")(_history_is_off)
+            app.serve(HISTORY_EXPORT)(_history_is_off)
+            app.serve(HISTORY)(_history_is_off)
         if self.demand:
             from esnode.agent.api.history import HistoryApi
 
             HistoryApi(self.demand).add_demand_route(app)
         else:
-            app.get("/v1/demand")(_demand_is_off)
+            app.serve(DEMAND)(_demand_is_off)
 
     def add_controls(self, app: App) -> None:
         """Add the routes that only the control socket serves."""
-        app.post("/v1/control/alerts/test")(self._test_alerts)
+        app.serve(TEST_ALERT)(self._test_alerts)
 
     def conditions(self) -> Iterable[Condition]:
         """Return the conditions of the alert receivers that cannot be reached."""
@@ -185,7 +187,7 @@ class Insights:
 
         return delivery_conditions(self.receivers)
 
-    async def _test_alerts(self, request: Request) -> Response:
+    async def _test_alerts(self, request: Request) -> AlertTest | Response:
         if not self.receivers:
             advice = (
                 "This agent has no alert receiver. Set alert_webhook_url or alertmanager_url, and "
@@ -225,9 +227,8 @@ class Insights:
             ),
         }
 
-    async def _get_timeline(self, request: Request) -> Response:
-        merged = await self.timeline.cluster(parse_query(request, EventFilter))
-        return json_response({"schema": EVENTS_SCHEMA, **merged})
+    async def _get_timeline(self, request: Request) -> ClusterEventList:
+        return await self.timeline.cluster(parse_query(request, EventFilter))
 
 
 async def _history_is_off(request: Request) -> Response:

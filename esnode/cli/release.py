@@ -17,7 +17,6 @@ from esnode.model.documents.control import GpuAccess
 from esnode.model.routes.node import RELEASE_GPUS, RESUME_GPUS
 
 PATH = "/v1/control/gpus"
-SCHEMA = "esnode.gpus_held/1"
 CLOSE_SECONDS = 15.0
 """The agent itself allows 5 s for closing the GPUs and persisting the release."""
 

@@ -19,8 +19,8 @@ from esnode.model.documents.control import (
     ControlStatus,
     ProposedAction,
 )
+from esnode.model.routes.control import CONTROL_STATUS
 
-SCHEMA = "esnode.control/1"
 Document = dict[str, object]
 
 
@@ -29,7 +29,7 @@ def describe_control(
 ) -> ControlStatus:
     """Build the control status document."""
     return {
-        "schema": SCHEMA,
+        "schema": CONTROL_STATUS.schema,
         "trouble": error,
         "pause": _pause(rules.state.pauses.get(EVERYTHING)),
         "freeze": _pause(rules.freeze()),

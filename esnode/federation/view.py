@@ -65,8 +65,8 @@ from esnode.model.documents.membership import RackDetail, ScrapeTarget
 from esnode.model.documents.power import DomainStatus
 from esnode.model.documents.rack_power import RackPowerStatus
 from esnode.model.domain_draw import with_draw
+from esnode.model.routes.power import RACK_POWER
 from esnode.power.report.domain.members import slots_of
-from esnode.power.report.status_remote import SCHEMA as POWER_SCHEMA
 from esnode.power.report.status_remote import (
     RemoteNodeReport,
     describe_nested_domains,
@@ -176,7 +176,7 @@ class ClusterView:
                 for key in domain_ids
             ]
             return {
-                "schema": POWER_SCHEMA,
+                "schema": RACK_POWER.schema,
                 "rack": rack,
                 "is_answered": True,
                 "rack_meter": None,

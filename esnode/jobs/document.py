@@ -46,11 +46,10 @@ from esnode.model.documents.jobs import (
     UserGpus,
 )
 from esnode.model.job_states import JobState, Phase
+from esnode.model.routes.jobs import JOB, NODE_JOBS
 
 _HOOK_REPORT_SECONDS = 10.0
 _START_UP_SECONDS = 60.0
-JOB_SCHEMA = "esnode.job/1"
-JOBS_SCHEMA = "esnode.jobs/1"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -219,7 +218,7 @@ def describe_job(view: JobView) -> JobDocument:
     """Describe a job in full, for authorized callers."""
     spec = view.job.spec
     return {
-        "schema": JOB_SCHEMA,
+        "schema": JOB.schema,
         **summarize(view),
         "reason": view.job.reason,
         "checkpoint": _describe_checkpoint(view),
@@ -351,7 +350,7 @@ def describe_jobs(
 ) -> NodeJobList:
     """Describe a node's jobs and its external GPU workloads."""
     return {
-        "schema": JOBS_SCHEMA,
+        "schema": NODE_JOBS.schema,
         "trouble": error,
         "jobs": [summarize(job) for job in views],
         "others": list(map(_describe_other, others)),

@@ -12,7 +12,7 @@ from esnode.agent.api import web
 from esnode.agent.api.control_socket import Caller
 
 _BODY = "simulations.body"
-_ROUTES: WeakKeyDictionary[web.App, list[tuple[list[str], list[str], web.Route]]] = (
+_ROUTES: WeakKeyDictionary[web.App, list[tuple[list[str], list[str], web.Handler]]] = (
     WeakKeyDictionary()
 )
 
@@ -39,10 +39,9 @@ def init_app(app: web.App) -> None:
     app._handlers = {web.HTTPException: lambda e: web.Response(e.detail, e.status_code)}
 
 
-def add_route(app: web.App, path: str, route: web.Route, methods: list[str]) -> web.Route:
+def add_route(app: web.App, path: str, route: web.Handler, methods: list[str]) -> None:
     """Stand in for `App.add_route`."""
     _ROUTES[app].append((path.split("/"), methods, partial(app._run_route, path, route)))
-    return route
 
 
 async def read_body(request: web.Request) -> bytes:
@@ -50,7 +49,7 @@ async def read_body(request: web.Request) -> bytes:
     return bytes(request.scope[_BODY])
 
 
-def _match(app: web.App, method: str, path: str) -> tuple[web.Route, dict[str, str]]:
+def _match(app: web.App, method: str, path: str) -> tuple[web.Handler, dict[str, str]]:
     """Return the matching route with the fewest parameters."""
     words = path.split("/")
     found = []

@@ -1,6 +1,5 @@
 """The manual agrees with the program's settings, options, metrics and routes."""
 
-import ast
 import importlib.util
 import json
 import re
@@ -14,6 +13,7 @@ import pytest
 
 from esnode.cli import cli
 from esnode.config import KEYS
+from esnode.model.routes.table import DECLARED, ROUTES
 from esnode.telemetry.degradation import KINDS
 from esnode.telemetry.metrics import served_metrics
 from tests.architecture.source_files import PACKAGES, ROOT, files
@@ -91,24 +91,18 @@ def test_every_family_is_documented() -> None:
         assert f"`{metric.name}`" in page
 
 
-def registered_routes(path: Path) -> set[str]:
-    """Find `app.get(PATH)` and `app.post(PATH)`, where PATH may use the module's constants."""
-    module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-    return {
-        f"{ast.unparse(call.func).removeprefix('app.').upper()} "
-        + eval(ast.unparse(call.args[0]), vars(importlib.import_module(module)))
-        for call in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
-        if isinstance(call, ast.Call) and ast.unparse(call.func) in ("app.get", "app.post")
-    }
-
-
-def test_http_reference_lists_exactly_the_registered_routes(generator: ModuleType) -> None:
+def test_http_reference_lists_exactly_the_declared_routes(generator: ModuleType) -> None:
     documented = {route for part in generator.read_api()["routes"].values() for route in part}
-    registered = set().union(*map(registered_routes, files("esnode/agent/api", "esnode/agent")))
 
-    assert documented == registered | {"GET /metrics"}, (
-        "edit docs/_tools/api.toml"
-    )  # bypasses routing
+    assert documented == ROUTES.keys(), "edit docs/_tools/api.toml"
+
+
+def test_a_routes_schema_is_spelled_only_in_its_declaration() -> None:
+    schemas = {f'"{route.schema}"' for route in DECLARED if route.schema}
+    paths = (path for path in files(*PACKAGES) if path.parent.name != "routes")
+    sources = {path: path.read_text(encoding="utf-8") for path in paths}
+
+    assert not [(name, schema) for name in sources for schema in schemas if schema in sources[name]]
 
 
 def test_openapi_description_is_valid_and_has_the_documented_parameters(

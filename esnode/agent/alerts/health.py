@@ -8,8 +8,7 @@ import trio
 
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.agent.api.access.requests import caller_name
-from esnode.agent.api.responses import json_response
-from esnode.agent.api.web import Request, Response
+from esnode.agent.api.web import Request
 from esnode.base.clock import unix_seconds
 from esnode.config.values import MASK
 from esnode.control.alerts.delivery import Notification, Receiver
@@ -35,7 +34,7 @@ def delivery_conditions(receivers: Sequence[Receiver]) -> Iterator[Condition]:
 
 async def answer_test_request(
     request: Request, receivers: Sequence[Receiver], node_name: str, gets_cluster_alerts: bool
-) -> Response:
+) -> AlertTest:
     """Send a test alert to all receivers at once, and return their answers."""
     alert = Notification(
         labels={"alertname": "test-alert", "severity": "info", "node": node_name},
@@ -62,10 +61,8 @@ async def answer_test_request(
         for receiver in receivers:
             nursery.start_soon(test, receiver)
     listed = [rows[receiver] for receiver in receivers]
-    return json_response(
-        AlertTest(
-            schema=TEST_ALERT.schema, receivers=listed, gets_cluster_alerts=gets_cluster_alerts
-        )
+    return AlertTest(
+        schema=TEST_ALERT.schema, receivers=listed, gets_cluster_alerts=gets_cluster_alerts
     )
 
 

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 import trio
 
 from cluster.identity.chains import NodeIdentity
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import Request, Response
+from esnode.agent.api.web import Request, Response, error_response
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import ask_all, json_parts
+from esnode.model.documents.aiops import AiopsResults
 
 if TYPE_CHECKING:
     from esnode.insights.aiops.service import AiopsService
@@ -26,7 +26,7 @@ class AiopsApi:
         self._peers = peers
         self._querying = trio.Lock()
 
-    async def get(self, request: Request) -> Response:
+    async def get(self, request: Request) -> AiopsResults | Response:
         """Serve this node's results, or every node's with `?scope=cluster`."""
         is_cluster = request.query_params.get("scope") == "cluster"
         if self._service is None and not is_cluster:
@@ -42,7 +42,7 @@ class AiopsApi:
                     self._peers, self._peers.members(), RPC, b"", Report
                 )
             reports |= {peer.name: report for peer, report in replies}
-        return json_response(describe_reports(reports, unreachable))
+        return describe_reports(reports, unreachable)
 
     async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve a peer's query."""

@@ -7,8 +7,7 @@ import msgspec
 import trio
 
 from esnode.agent.api.query_string import BadQuery, parse_query
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.base.thread_pools import thread_pool
 from esnode.control.audit.reader import entries_about
 from esnode.model.documents.control import AuditEntryList
@@ -26,8 +25,8 @@ class _Query(msgspec.Struct):
 def add_audit_search(app: App, folder: Path) -> None:
     """Add `GET /v1/control/audit`, for the users who may read the log's files."""
 
-    @app.get("/v1/control/audit")
-    async def search(request: Request) -> Response:
+    @app.serve(AUDIT_ENTRIES)
+    async def search(request: Request) -> AuditEntryList | Response:
         try:
             query = parse_query(request, _Query)
             subjects = query.about.split(",")
@@ -45,4 +44,4 @@ def add_audit_search(app: App, folder: Path) -> None:
         except OSError as error:
             return error_response(f"Cannot read the audit log: {error.strerror}", 500, "unreadable")
         rows = [dict(entry.fields) for entry in entries]
-        return json_response(AuditEntryList(schema=AUDIT_ENTRIES.schema, entries=rows))
+        return AuditEntryList(schema=AUDIT_ENTRIES.schema, entries=rows)

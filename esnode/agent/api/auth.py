@@ -12,8 +12,7 @@ from functools import partial
 from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.agent.api.control_socket import Caller
-from esnode.agent.api.responses import error_response
-from esnode.agent.api.web import ASGIApp, Receive, Request, Response, Scope, Send
+from esnode.agent.api.web import ASGIApp, Receive, Request, Response, Scope, Send, error_response
 from esnode.base.user_directory import UserLookupTimeout, run_user_lookup
 from esnode.config import Config
 from esnode.model.routes.table import match_route

@@ -5,22 +5,18 @@ it the *reserve*: the power to set aside for everything but the capped devices. 
 run, and must then keep renewing it. The response to each renewal reports the progress.
 """
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 
 from esnode.agent.api.access.requests import caller_name, set_unchanged
 from esnode.agent.api.request_body import BadRequest, json_body, required_string
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, error_response
 from esnode.base.decoding import convert, parse_object
 from esnode.control.calibration import Calibrator, Run
+from esnode.model.documents.calibration import CalibrationPlan, CalibrationRun
+from esnode.model.routes.power import CALIBRATION_PLAN, RENEW_CALIBRATION, START_CALIBRATION
 from esnode.power.calibration import CalibrationError
-
-if TYPE_CHECKING:
-    from esnode.model.documents.calibration import CalibrationPlan, CalibrationRun
-
-PATH = "/v1/control/calibration"
 
 
 class _StartRequest(msgspec.Struct, forbid_unknown_fields=True):
@@ -40,10 +36,10 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         CalibrationError, lambda error: error_response(f"cannot calibrate: {error}", 409, "busy")
     )
 
-    def describe(run: Run, *, has_readings: bool = False) -> Response:
+    def describe(run: Run, *, has_readings: bool = False) -> CalibrationRun:
         test = run.self_test
-        document: CalibrationRun = {
-            "schema": "esnode.calibration_run/1",
+        return {
+            "schema": START_CALIBRATION.schema,
             "run": run.id,
             "progress": run.experiment.progress,
             "is_waiting_for_load": run.experiment.is_waiting_for_load,
@@ -54,16 +50,15 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
             "load_mode": test.mode if test else None,
             "readings": msgspec.to_builtins(test.readings) if test and has_readings else None,
         }
-        return json_response(document)
 
-    @app.get(PATH)
-    async def plan_calibration(request: Request) -> Response:
+    @app.serve(CALIBRATION_PLAN)
+    async def plan_calibration(request: Request) -> CalibrationPlan:
         from esnode.power.calibration.analysis import lowest_limits
         from esnode.power.calibration.experiment import STEPS
 
         devices = calibrator.check().devices
         document: CalibrationPlan = {
-            "schema": "esnode.calibration_plan/1",
+            "schema": CALIBRATION_PLAN.schema,
             "gpus_count": len(lowest_limits(devices.parts())),
             "steps_count": STEPS,
             "cap_watts": devices.cap_watts,
@@ -74,10 +69,10 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
             "are_cpus_uncounted": not devices.is_rest_configured
             and devices.names == devices.gpu_names,
         }
-        return json_response(document)
+        return document
 
-    @app.post(f"{PATH}/start")
-    async def start_calibration(request: Request) -> Response:
+    @app.serve(START_CALIBRATION)
+    async def start_calibration(request: Request) -> CalibrationRun:
         user = await caller_name(request)
         body = convert(parse_object(await request.body(), BadRequest), _StartRequest, BadRequest)
         return describe(
@@ -89,8 +84,8 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
             )
         )
 
-    @app.post(f"{PATH}/renew")
-    async def renew_calibration(request: Request) -> Response:
+    @app.serve(RENEW_CALIBRATION)
+    async def renew_calibration(request: Request) -> CalibrationRun:
         body = await json_body(request)
         cancels = body.get("cancel") is True
         load_report = convert(

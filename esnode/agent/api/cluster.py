@@ -11,8 +11,7 @@ from cluster.identity.operator_log import merge_records
 from cluster.identity.operator_records import SignedRecord
 from esnode.agent.api.event_feed import feed_options, follow_feed
 from esnode.agent.api.large_documents import SharedDocument
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response, event_stream
+from esnode.agent.api.web import App, Request, Response, error_response, event_stream
 from esnode.base.inputs.names import fold_name
 from esnode.base.steps import Steps, mapped
 from esnode.base.times import utc_text
@@ -22,10 +21,17 @@ from esnode.federation.operator_text import record_line
 from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
 from esnode.model.documents.events import ClusterEventList
-from esnode.model.documents.membership import LoggedRecord, OperatorLogDocument
+from esnode.model.documents.membership import LoggedRecord, OperatorLogDocument, RackDetail
+from esnode.model.documents.rack_power import RackPowerStatus
+from esnode.model.routes.cluster import (
+    CLUSTER_EVENTS,
+    CLUSTER_STATUS,
+    OPERATOR_LOG,
+    RACK_STATUS,
+    SCRAPE_TARGETS,
+)
+from esnode.model.routes.power import RACK_POWER
 
-EVENTS_SCHEMA = "esnode.cluster_events/1"
-LOG_SCHEMA = "esnode.operator_log/1"
 _NAMED_MAX = 64
 """A request that names more racks and nodes gets all."""
 KEEP_ALIVE_SECONDS = 15.0
@@ -38,7 +44,7 @@ def add_cluster_routes(app: App, cluster_service: ClusterService, view: ClusterV
     brief_status = SharedDocument(cluster_service)
     targets = SharedDocument(cluster_service)
 
-    @app.get("/v1/cluster")
+    @app.serve(CLUSTER_STATUS)
     async def cluster(request: Request) -> Response:
         is_all = request.query_params.get("view") == "all"
         detailed = None
@@ -50,38 +56,36 @@ def add_cluster_routes(app: App, cluster_service: ClusterService, view: ClusterV
         shared = full_status if detailed is None else brief_status
         return await shared.respond((is_all, detailed), build)
 
-    @app.get("/v1/sd/prometheus")
+    @app.serve(SCRAPE_TARGETS)
     async def scrape_targets(request: Request) -> Response:
         return await targets.respond(None, view.scrape_targets)
 
-    @app.get("/v1/racks/{rack}")
-    async def one_rack(request: Request) -> Response:
+    @app.serve(RACK_STATUS)
+    async def one_rack(request: Request) -> RackDetail | Response:
         rack = fold_name(request.path_params["rack"])
         document = await view.rack_document(rack)
         if document is None:
             return error_response(f"unknown rack {rack[:40]!r}", 404, "no-rack")
-        return json_response(document)
+        return document
 
-    @app.get("/v1/racks/{rack}/power")
-    async def rack_power(request: Request) -> Response:
+    @app.serve(RACK_POWER)
+    async def rack_power(request: Request) -> RackPowerStatus | Response:
         rack = fold_name(request.path_params["rack"])
         document = await view.power_document(rack)
         if document is None:
             return error_response(f"unknown rack {rack[:40]!r}", 404, "no-rack")
-        return json_response(document)
+        return document
 
-    @app.get("/v1/cluster/events")
-    async def cluster_events(request: Request) -> Response:
+    @app.serve(CLUSTER_EVENTS)
+    async def cluster_events(request: Request) -> ClusterEventList | Response:
         after, is_stream = feed_options(request)
         if not is_stream:
-            return json_response(
-                ClusterEventList(
-                    schema=EVENTS_SCHEMA, events=list(cluster_service.events.after(after))
-                )
+            return ClusterEventList(
+                schema=CLUSTER_EVENTS.schema, events=list(cluster_service.events.after(after))
             )
         return event_stream(follow(cluster_service.events, after))
 
-    @app.get("/v1/cluster/operator-log")
+    @app.serve(OPERATOR_LOG)
     async def operator_log(request: Request) -> Response:
         document = await in_turns(_log_steps(cluster_service, request.query_params.get("after")))
         return Response(msgspec.json.encode(document) + b"\n", media_type="application/json")
@@ -124,7 +128,7 @@ def _log_steps(cluster_service: ClusterService, after: str | None) -> Steps[Oper
     else:
         records = list(map(describe, new))
     return {
-        "schema": LOG_SCHEMA,
+        "schema": OPERATOR_LOG.schema,
         "records": records,
         "skipped": skipped,
         "limit_records": [describe(signed) for signed in roster.limit_log.records],

@@ -21,8 +21,12 @@ from esnode.agent.api.request_body import (
     optional_string,
     required_string,
 )
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, HTTPException, Request, Response
+from esnode.agent.api.web import (
+    App,
+    HTTPException,
+    Request,
+    error_response,
+)
 from esnode.base.times import utc_text
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
@@ -33,6 +37,14 @@ from esnode.model.documents.membership import (
     JoinResult,
     LeaveResult,
     RenewalResult,
+)
+from esnode.model.routes.cluster import (
+    INSTALL_ISSUER,
+    JOIN,
+    LEAVE,
+    REJOIN,
+    RENEW_CERTIFICATE,
+    SUBMIT_RECORD,
 )
 from esnode.power.node.controller import PowerController
 
@@ -56,34 +68,32 @@ def make_control_app(
         add_terminal_route(app, workloads)
         add_orchestrator_routes(app, workloads)
 
-    @app.post("/v1/control/cluster/join")
-    async def join(request: Request) -> Response:
+    @app.serve(JOIN)
+    async def join(request: Request) -> JoinResult:
         body = await json_body(request)
         keys, is_admitted = await cluster_service.join(
             required_string(body, "token"), optional_string(body, "name")
         )
-        return json_response(_join_document(cluster_service, keys, is_admitted=is_admitted))
+        return _join_document(cluster_service, keys, is_admitted=is_admitted)
 
-    @app.post("/v1/control/cluster/rejoin")
-    async def rejoin(request: Request) -> Response:
+    @app.serve(REJOIN)
+    async def rejoin(request: Request) -> JoinResult:
         keys, is_admitted = await cluster_service.rejoin()
-        return json_response(_join_document(cluster_service, keys, is_admitted=is_admitted))
+        return _join_document(cluster_service, keys, is_admitted=is_admitted)
 
-    @app.post("/v1/control/cluster/leave")
-    async def leave(request: Request) -> Response:
+    @app.serve(LEAVE)
+    async def leave(request: Request) -> LeaveResult:
         informed = await cluster_service.leave(by=await caller_name(request))
-        return json_response(LeaveResult(schema="esnode.cluster_leave/1", informed=informed))
+        return LeaveResult(schema=LEAVE.schema, informed=informed)
 
-    @app.post("/v1/control/cluster/records")
-    async def records(request: Request) -> Response:
+    @app.serve(SUBMIT_RECORD)
+    async def records(request: Request) -> AcceptedRecord:
         body = await json_body(request)
         line = await cluster_service.submit_operator_record(
             base64_field(body, "payload"), base64_field(body, "signature")
         )
         set_subject(request, line)
-        return json_response(
-            AcceptedRecord(schema="esnode.operator_record/1", accepted=True, line=line)
-        )
+        return AcceptedRecord(schema=SUBMIT_RECORD.schema, accepted=True, line=line)
 
     _add_certificate_routes(app, cluster_service)
     _add_error_handlers(app)
@@ -91,13 +101,13 @@ def make_control_app(
 
 
 def _add_certificate_routes(app: App, cluster: ClusterService) -> None:
-    @app.post("/v1/control/cluster/renew")
-    async def renew(request: Request) -> Response:
+    @app.serve(RENEW_CERTIFICATE)
+    async def renew(request: Request) -> RenewalResult:
         token = optional_string(await json_body(request), "token")
         renewer = cluster.renewer
         keys, is_admitted = await (renewer.by_token(token) if token else renewer.by_member())
         document: RenewalResult = {
-            "schema": "esnode.cluster_renew/1",
+            "schema": RENEW_CERTIFICATE.schema,
             "ends_at": utc_text(keys.identity.window.end_unix_seconds),
             "node": {"id": keys.identity.node_id.hex(), "name": keys.identity.name},
             "admitted": is_admitted,
@@ -105,20 +115,20 @@ def _add_certificate_routes(app: App, cluster: ClusterService) -> None:
             if is_admitted
             else _why_not_accepted(cluster, "accepted this certificate"),
         }
-        return json_response(document)
+        return document
 
-    @app.post("/v1/control/cluster/issuer")
-    async def issuer(request: Request) -> Response:
+    @app.serve(INSTALL_ISSUER)
+    async def issuer(request: Request) -> InstalledIssuer:
         installed = await cluster.renewer.install(
             required_string(await json_body(request), "issuer")
         )
         document: InstalledIssuer = {
-            "schema": "esnode.cluster_issuer/1",
+            "schema": INSTALL_ISSUER.schema,
             "racks": list(installed.rights.racks),
             "ends_at": utc_text(installed.rights.window.end_unix_seconds),
             "warnings": cluster.renewer.expiry_warnings(installed),
         }
-        return json_response(document)
+        return document
 
 
 def _add_error_handlers(app: App) -> None:
@@ -142,7 +152,7 @@ def _join_document(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool
             "replaces it, run `esnode cluster leave`, and join again with another --name"
         )
     return {
-        "schema": "esnode.cluster_join/1",
+        "schema": JOIN.schema,
         "cluster": {"id": identity.cluster_id.hex(), "name": keys.authority.name},
         "node": {"id": identity.node_id.hex(), "name": identity.name, "rack": identity.rack},
         "admitted": is_admitted,

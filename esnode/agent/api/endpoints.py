@@ -37,11 +37,10 @@ from esnode.agent.api.names.middleware import with_name_rules
 from esnode.agent.api.node import add_status_routes, make_app
 from esnode.agent.api.peer_reads import READ, add_peer_reads, answer_read
 from esnode.agent.api.policy import add_policy_controls, add_policy_views
-from esnode.agent.api.responses import error_response
 from esnode.agent.api.server import CONTROL_CONNECTIONS_MAX, Server
 from esnode.agent.api.settings import add_settings_view
 from esnode.agent.api.snapshot_cache import SnapshotCache
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.base.socket_access import GROUP, USERS_GROUP
 from esnode.base.state_dir import StateDirectory, StateUnusable
 from esnode.base.thread_pools import thread_pool
@@ -55,6 +54,7 @@ from esnode.federation.view import ClusterView
 from esnode.jobs.cluster.queries.forwarding import ForwardedRequests
 from esnode.jobs.cluster.service import MigrationService
 from esnode.jobs.manager import WorkloadManager
+from esnode.model.routes.migration import SCHEDULER
 from esnode.model.routes.route import Interface
 from esnode.power.node.controller import PowerController
 from esnode.telemetry.event_watch import EventWatch
@@ -163,7 +163,7 @@ class Endpoints:
 
     def _add_scheduler_routes(self, app: App, *, with_controls: bool) -> None:
         if self.scheduler is None:
-            app.get("/v1/scheduler")(_no_scheduler)
+            app.serve(SCHEDULER)(_no_scheduler)
             return
         from esnode.agent.api.scheduler import add_scheduler_controls, add_scheduler_views
 

@@ -5,9 +5,8 @@ from collections.abc import Callable
 from esnode.agent.api.access.requests import caller_name, set_subject
 from esnode.agent.api.event_feed import event_id, feed_options, follow_feed
 from esnode.agent.api.request_body import BadRequest, json_body, required_string
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.status.events import SCHEMA, describe_event
-from esnode.agent.api.web import App, Request, Response, event_stream
+from esnode.agent.api.status.events import describe_event
+from esnode.agent.api.web import App, Request, Response, error_response, event_stream
 from esnode.model.documents.gpu_events import (
     GpuEvent,
     GpuEventDetail,
@@ -15,6 +14,7 @@ from esnode.model.documents.gpu_events import (
     ResolvedGpuEvents,
 )
 from esnode.model.readings.snapshot import Snapshot
+from esnode.model.routes.node import GPU_EVENT, GPU_EVENTS, RESOLVE_GPU_EVENTS
 from esnode.telemetry.event_watch import AmbiguousGpu, EventWatch
 from esnode.telemetry.gpu_problems import gpu_problems
 
@@ -27,16 +27,16 @@ def add_event_views(app: App, watch: EventWatch) -> None:
     async def newer(after: int) -> list[GpuEvent]:
         return [describe_event(event) for event in await watch.newer(after)]
 
-    @app.get("/v1/events")
-    async def list_events(request: Request) -> Response:
+    @app.serve(GPU_EVENTS)
+    async def list_events(request: Request) -> GpuEventList | Response:
         after, is_stream = feed_options(request)
         if not is_stream:
             shown = [describe_event(event) for event in watch.after(after)]
-            return json_response(GpuEventList(schema=SCHEMA, events=shown))
+            return GpuEventList(schema=GPU_EVENTS.schema, events=shown)
         return event_stream(follow_feed(newer, after, KEEP_ALIVE_SECONDS))
 
-    @app.get("/v1/events/{text}")
-    async def show_event(request: Request) -> Response:
+    @app.serve(GPU_EVENT)
+    async def show_event(request: Request) -> GpuEventDetail | Response:
         text: str = request.path_params["text"]
         number = event_id(text)
         event = next((event for event in watch.after(number - 1) if event.id == number), None)
@@ -46,7 +46,7 @@ def add_event_views(app: App, watch: EventWatch) -> None:
                 f"event {text[:20]!r} does not exist or has expired", 404, "no-event"
             )
         described = None if event is None else describe_event(event)
-        return json_response(GpuEventDetail(schema=SCHEMA, event=described, flight=flight))
+        return GpuEventDetail(schema=GPU_EVENTS.schema, event=described, flight=flight)
 
 
 def why_unusable(snapshot: Snapshot | None, prefix: str) -> str:
@@ -67,8 +67,8 @@ def add_event_controls(
 ) -> None:
     """Add the control route that clears a GPU fault."""
 
-    @app.post("/v1/control/events/resolve")
-    async def resolve_fault(request: Request) -> Response:
+    @app.serve(RESOLVE_GPU_EVENTS)
+    async def resolve_fault(request: Request) -> ResolvedGpuEvents | Response:
         gpu = required_string(await json_body(request), "gpu")
         if reason := why_unusable(latest(), gpu):
             raise BadRequest(
@@ -82,4 +82,4 @@ def add_event_controls(
         if not resolved:
             return error_response(f"{gpu[:60]} has no unresolved fault", 404, "no-trouble")
         set_subject(request, gpu, gpu)
-        return json_response(ResolvedGpuEvents(schema=SCHEMA, resolved=list(resolved)))
+        return ResolvedGpuEvents(schema=GPU_EVENTS.schema, resolved=list(resolved))

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import trio
@@ -15,8 +15,15 @@ from esnode.agent.api.access.recorder import AccessRecorder
 from esnode.agent.api.access.requests import AUTHORIZED_AS, Origin
 from esnode.agent.api.jobs import authorize, describe_power_cap, id_of, request_caller
 from esnode.agent.api.request_body import json_body
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Receive, Request, Response, Scope, Send
+from esnode.agent.api.web import (
+    App,
+    Receive,
+    Request,
+    Response,
+    Scope,
+    Send,
+    error_response,
+)
 from esnode.base.clock import unix_seconds
 from esnode.base.thread_pools import thread_pool
 from esnode.base.user_directory import name_of
@@ -33,11 +40,9 @@ from esnode.jobs.cluster.queries.forwarding_wire import (
 )
 from esnode.jobs.cluster.queries.locating import LOCATE, locate, matching
 from esnode.jobs.cluster.service import MigrationService
-from esnode.model.routes.jobs import JOB_AUDIT
+from esnode.model.documents.jobs import JobAudit, JobLocations
+from esnode.model.routes.jobs import FORWARD_REQUEST, JOB_AUDIT, LOCATE_JOB
 from esnode.model.routes.route import Interface, Route
-
-if TYPE_CHECKING:
-    from esnode.model.documents.jobs import JobAudit
 
 AUDIT_ENTRIES_MAX = 200
 _SEARCH_CHARACTERS_MAX = 256
@@ -50,8 +55,8 @@ def add_forwarding_routes(
     peers = migration_service.peers
     workloads = migration_service.outbound.work
 
-    @app.get("/v1/control/jobs/locate")
-    async def locate_job(request: Request) -> Response:
+    @app.serve(LOCATE_JOB)
+    async def locate_job(request: Request) -> JobLocations | Response:
         local_node = peers.own()
         if local_node is None:
             reason = peers.why_not_now()
@@ -59,9 +64,9 @@ def add_forwarding_routes(
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
         document = await locate(workloads.job_table, local_node, peers, text)
         document["caller"] = await name_of(request_caller(request).uid)
-        return json_response(document)
+        return document
 
-    @app.post("/v1/control/jobs/forward")
+    @app.serve(FORWARD_REQUEST)
     async def forward_request(request: Request) -> Response:
         envelope, inner = unseal(json.dumps(await json_body(request)).encode())
         uid = request_caller(request).uid
@@ -76,8 +81,8 @@ def add_forwarding_routes(
             return error_response(message, 502, "node-unreachable")
         return Response(reply.body, reply.status, media_type="application/json")
 
-    @app.get("/v1/jobs/{job}/audit")
-    async def audit(request: Request) -> Response:
+    @app.serve(JOB_AUDIT)
+    async def audit(request: Request) -> JobAudit | Response:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         try:
@@ -98,7 +103,7 @@ def add_forwarding_routes(
             "move_refusal": migration_service.evacuator.why_held(job.id),
             "trouble": workloads.view(job.id).error if job.is_live else "",
         }
-        return json_response(document)
+        return document
 
 
 def serve_peers(

@@ -4,28 +4,26 @@ from typing import cast
 
 from esnode.agent.api.access.requests import caller_name, set_subject
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.control.executor import ActionExecutor
 from esnode.control.status import describe_control
 from esnode.model.documents.control import ControlStatus
-
-PATH = "/v1/control/rules"
+from esnode.model.routes.control import CONTROL_STATUS, PAUSE_CONTROL, RESUME_CONTROL, UNDO_CONTROL
 
 
 def add_guardrail_views(app: App, executor: ActionExecutor) -> None:
     """Add the public controller status route."""
 
-    @app.get(PATH)
-    async def rules(request: Request) -> Response:
-        return json_response(_document(executor))
+    @app.serve(CONTROL_STATUS)
+    async def rules(request: Request) -> ControlStatus:
+        return _document(executor)
 
 
 def add_guardrail_controls(app: App, executor: ActionExecutor) -> None:
     """Add the pause, resume and undo routes."""
 
-    @app.post(f"{PATH}/pause")
-    async def pause(request: Request) -> Response:
+    @app.serve(PAUSE_CONTROL)
+    async def pause(request: Request) -> ControlStatus | Response:
         body = await json_body(request)
         feature = _feature_of(executor, body)
         reason = optional_string(body, "reason") or ""
@@ -33,14 +31,14 @@ def add_guardrail_controls(app: App, executor: ActionExecutor) -> None:
         set_subject(request, feature or "all controllers")
         return _respond(executor, await executor.pause(feature, reason=reason, by=by))
 
-    @app.post(f"{PATH}/resume")
-    async def resume(request: Request) -> Response:
+    @app.serve(RESUME_CONTROL)
+    async def resume(request: Request) -> ControlStatus | Response:
         feature = _feature_of(executor, await json_body(request))
         set_subject(request, feature or "all controllers")
         return _respond(executor, await executor.resume(feature, by=await caller_name(request)))
 
-    @app.post(f"{PATH}/undo")
-    async def undo(request: Request) -> Response:
+    @app.serve(UNDO_CONTROL)
+    async def undo(request: Request) -> ControlStatus | Response:
         lease = optional_string(await json_body(request), "lease")
         if lease is not None and lease not in {lease.id for lease in executor.leases.all}:
             raise BadRequest(f"lease: {lease[:40]!r} is not an active lease")
@@ -59,10 +57,10 @@ def _document(executor: ActionExecutor) -> ControlStatus:
     return cast("ControlStatus", {**document, **sections})
 
 
-def _respond(executor: ActionExecutor, error: str) -> Response:
+def _respond(executor: ActionExecutor, error: str) -> ControlStatus | Response:
     if error:
         return error_response(error, 500, "not-kept")
-    return json_response(_document(executor))
+    return _document(executor)
 
 
 def _feature_of(executor: ActionExecutor, body: dict[str, object]) -> str:

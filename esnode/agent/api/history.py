@@ -13,8 +13,7 @@ import msgspec
 import trio
 
 from esnode.agent.api.query_string import BadQuery, parse_query
-from esnode.agent.api.responses import error_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.base.clock import unix_seconds
 from esnode.base.inputs.errors import BadValue, shortened
 from esnode.insights.history import formats
@@ -23,11 +22,11 @@ from esnode.insights.history.query import Query
 from esnode.insights.history.recorder import Recorder
 from esnode.insights.history.series import parse_selectors
 from esnode.model.documents.history import HistoryPeriod
+from esnode.model.routes.node import DEMAND, HISTORY, HISTORY_EXPORT
 from esnode.telemetry.metrics import OPENMETRICS
 
 T = TypeVar("T")
 
-SCHEMA = "esnode.history/1"
 QUERIES_MAX = 4
 """Of each route; further requests wait."""
 STALL_SECONDS = 15.0
@@ -82,13 +81,13 @@ class HistoryApi:
 
     def add_routes(self, app: App) -> None:
         """Add the routes and their error responses."""
-        app.get("/tsdb/export")(self._export)
-        app.get("/v1/history")(self._series)
+        app.serve(HISTORY_EXPORT)(self._export)
+        app.serve(HISTORY)(self._series)
         app.explain(HistoryError, _explain)
 
     def add_demand_route(self, app: App) -> None:
         """Serve the recorder as the demand record instead."""
-        app.get("/v1/demand")(self._series)
+        app.serve(DEMAND)(self._series)
         app.explain(HistoryError, _explain)
 
     async def _export(self, request: Request) -> Response:
@@ -145,7 +144,7 @@ class HistoryApi:
             while summary := await self._run(lambda: next(summaries, None)):
                 series.append(msgspec.Raw(msgspec.json.encode(summary)))
         document: _EncodedHistory = {
-            "schema": SCHEMA,
+            "schema": HISTORY.schema,
             "from_ms": from_ms,
             "to_ms": to_ms,
             "step_ms": step_ms or None,

@@ -9,8 +9,7 @@ import trio
 
 from esnode.agent.api.access.requests import set_subject
 from esnode.agent.api.request_body import BadRequest, json_body
-from esnode.agent.api.responses import json_response
-from esnode.agent.api.web import Request, Response
+from esnode.agent.api.web import Request
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
@@ -66,7 +65,7 @@ async def set_time_limit(request: Request, workloads: WorkloadManager, job_id: J
 
 async def change_many(
     request: Request, workloads: WorkloadManager, owner: Owner, by: str
-) -> Response:
+) -> ChangedJobs:
     """Apply a request that is authorized for the jobs of `owner`."""
     change = await _body_as(request, _Change)
 
@@ -92,9 +91,7 @@ async def change_many(
         warning = None if await _are_stops_confirmed(workloads, changed) else STOP_UNCONFIRMED
     subject = f"{len(changed)} of the jobs of {owner.user or owner.uid} ({detail})"
     set_subject(request, subject, *changed[:_AUDITED_JOBS_MAX])
-    return json_response(
-        ChangedJobs(schema=CHANGE_JOBS.schema, changed=list(changed), stop_warning=warning)
-    )
+    return ChangedJobs(schema=CHANGE_JOBS.schema, changed=list(changed), stop_warning=warning)
 
 
 async def _are_stops_confirmed(workloads: WorkloadManager, job_ids: list[JobId]) -> bool:

@@ -24,7 +24,6 @@ from esnode.jobs.supervisor.submitted_files import CHANGED_FILE
 from esnode.model.documents.jobs import JobDirectory
 from esnode.model.job_states import PAST_PHASES
 
-SCHEMA = "esnode.job_files/1"
 WAIT_SECONDS = 2.0
 """How long a request waits for a deletion, which then continues in the background."""
 _NAMES_MAX = 5

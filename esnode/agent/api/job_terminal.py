@@ -4,7 +4,6 @@ import base64
 import shlex
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 import trio
@@ -12,19 +11,15 @@ import trio
 from esnode.agent.api.access.requests import AUTHORIZED_AS, set_subject
 from esnode.agent.api.jobs import NotAllowed, id_of, request_caller
 from esnode.agent.api.request_body import BadRequest, json_body
-from esnode.agent.api.responses import json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.job import Job
 from esnode.jobs.process.terminal import TerminalRequest, exchange
-from esnode.model.documents.jobs import JobSession
+from esnode.model.documents.jobs import JobSession, JobTerminal
 from esnode.model.job_states import Phase
 from esnode.model.routes.jobs import EXEC_IN_JOB, JOB_TERMINAL
-
-if TYPE_CHECKING:
-    from esnode.model.documents.jobs import JobTerminal
 
 _THREADS_MAX = 16
 
@@ -40,8 +35,8 @@ def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
             raise NotAllowed(f"permission denied: only {owner} may use the job's terminal")
         return job
 
-    @app.post("/v1/jobs/{job}/exec")
-    async def open_session(request: Request) -> Response:
+    @app.serve(EXEC_IN_JOB)
+    async def open_session(request: Request) -> JobSession:
         job = own_job(request)
         has_terminal = (await json_body(request)).get("terminal", False)
         if not isinstance(has_terminal, bool):
@@ -52,10 +47,10 @@ def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
             limiter=limiter,
         )
         set_subject(request, f"{job.name} ({job.id})", job.id)
-        return json_response(JobSession(schema=EXEC_IN_JOB.schema, session=session))
+        return JobSession(schema=EXEC_IN_JOB.schema, session=session)
 
-    @app.post("/v1/jobs/{job}/terminal")
-    async def terminal(request: Request) -> Response:
+    @app.serve(JOB_TERMINAL)
+    async def terminal(request: Request) -> JobTerminal:
         job = own_job(request)
         try:
             asked = msgspec.convert(await json_body(request), TerminalRequest)
@@ -90,7 +85,7 @@ def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
             "exit_code": reply.exit_code if reply else None,
             "time_left_seconds": view.time_left_seconds,
         }
-        return json_response(document)
+        return document
 
 
 def _open_session(job: Job, folder: Path, *, has_terminal: bool) -> str:

@@ -22,8 +22,7 @@ from esnode.agent.api import job_files as _job_files
 from esnode.agent.api.access.requests import AUTHORIZED_AS, set_subject
 from esnode.agent.api.control_socket import Caller
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string, required_string
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response, json_response
 from esnode.base.service_script import allow_jobs_command
 from esnode.base.user_checks import check_user_files
 from esnode.base.user_directory import UserLookupTimeout, name_of, run_user_lookup
@@ -37,10 +36,31 @@ from esnode.jobs.model.spec import PRIORITY_MAX, JobSpec
 from esnode.jobs.model.spec_parser import SpecRefused, read_spec, submitted_spec
 from esnode.jobs.present_files import FileKeeper
 from esnode.jobs.process.output import PIECE_BYTES_MAX, last_epoch, read_output
-from esnode.model.documents.jobs import JobFileDeletion, JobLogs, JobPowerCap, JobReadiness
+from esnode.model.documents.jobs import (
+    ChangedJobs,
+    JobDocument,
+    JobExplanation,
+    JobFileDeletion,
+    JobLogs,
+    JobPowerCap,
+    JobReadiness,
+    NodeJobList,
+)
+from esnode.model.routes.jobs import (
+    CHANGE_JOBS,
+    DELETE_JOB_FILES,
+    EXPLAIN_JOB,
+    JOB,
+    JOB_LOGS,
+    JOB_READINESS,
+    NODE_JOBS,
+    RESUME_JOB,
+    SET_JOB_PRIORITY,
+    SET_JOB_TIME_LIMIT,
+    STOP_JOB,
+    SUBMIT_JOB,
+)
 
-READY_SCHEMA = "esnode.job_ready/1"
-LOGS_SCHEMA = "esnode.job_logs/1"
 REFUSED = "job-refused"
 """The error code of a valid request that the job's state does not allow."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
@@ -53,14 +73,12 @@ STOP_PURPOSES = (StopPurpose.CANCEL, StopPurpose.REQUEUE, StopPurpose.END)
 def add_job_views(app: App, workloads: WorkloadManager) -> None:
     """Add the public job routes."""
 
-    @app.get("/v1/jobs")
-    async def jobs(request: Request) -> Response:
+    @app.serve(NODE_JOBS)
+    async def jobs(request: Request) -> NodeJobList:
         views = workloads.views(request.query_params.get("job", "").lower())
-        return json_response(
-            describe_jobs(views, others=workloads.others.now, error=workloads.error)
-        )
+        return describe_jobs(views, others=workloads.others.now, error=workloads.error)
 
-    @app.get("/v1/jobs/{job}/ready")
+    @app.serve(JOB_READINESS)
     async def ready(request: Request) -> Response:
         """Answer a load balancer's readiness probe.
 
@@ -85,7 +103,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
         else:
             state = "not ready"
         document: JobReadiness = {
-            "schema": READY_SCHEMA,
+            "schema": JOB_READINESS.schema,
             "state": state,
             "why": "" if is_ready else reasons[0],
         }
@@ -99,8 +117,8 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     files = _job_files.JobFiles(workloads)
     keeper = FileKeeper()
 
-    @app.post("/v1/jobs")
-    async def submit(request: Request) -> Response:
+    @app.serve(SUBMIT_JOB)
+    async def submit(request: Request) -> JobDocument:
         body = await json_body(request)
         spec = _spec_of(body.get("spec"))
         key = request.headers.get(IDEMPOTENCY_KEY)
@@ -120,20 +138,20 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         document = describe_job(workloads.view(job.id))
         document["conflicts"] = []
         document["files_warning"] = files_warning
-        return json_response(document)
+        return document
 
-    @app.get("/v1/jobs/{job}")
-    async def show(request: Request) -> Response:
+    @app.serve(JOB)
+    async def show(request: Request) -> JobDocument:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         document = describe_job(workloads.view(job.id))
         document["are_files_deleted"] = await files.are_deleted(job)
         document["directory"] = await files.directory(job)
         document["changed_files"] = await files.changed(job)
-        return json_response(document)
+        return document
 
-    @app.post("/v1/jobs/{job}/stop")
-    async def stop(request: Request) -> Response:
+    @app.serve(STOP_JOB)
+    async def stop(request: Request) -> JobDocument:
         body = await json_body(request)
         requested = required_string(body, "purpose")
         if requested not in STOP_PURPOSES:
@@ -147,10 +165,10 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         document = describe_job(workloads.view(job.id))
         if not await workloads.deps.confirm_stop(job):
             document["stop_warning"] = _job_changes.STOP_UNCONFIRMED
-        return json_response(document)
+        return document
 
-    @app.post("/v1/jobs/{job}/resume")
-    async def resume(request: Request) -> Response:
+    @app.serve(RESUME_JOB)
+    async def resume(request: Request) -> JobDocument:
         body = await json_body(request)
         may_restart = body.get("restart", False)
         batch = (optional_string(body, "batch") or "")[:_BATCH_CHARACTERS_MAX]
@@ -168,15 +186,15 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         document = describe_job(workloads.view(job.id))
         document["changed_files"] = present.changed
         document["files_warning"] = present.warning
-        return json_response(document)
+        return document
 
     _add_queue_changes(app, workloads)
     _add_file_and_log_routes(app, workloads, files)
 
 
 def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
-    @app.post("/v1/jobs/{job}/priority")
-    async def set_priority(request: Request) -> Response:
+    @app.serve(SET_JOB_PRIORITY)
+    async def set_priority(request: Request) -> JobDocument:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         priority = (await json_body(request)).get("priority")
@@ -184,18 +202,18 @@ def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
             raise BadRequest(f"priority: must be a whole number from 0 to {PRIORITY_MAX}")
         await workloads.set_priority(job.id, priority)
         set_job_subject(request, job, f"priority: {priority}")
-        return json_response(describe_job(workloads.view(job.id)))
+        return describe_job(workloads.view(job.id))
 
-    @app.post("/v1/jobs/{job}/time-limit")
-    async def set_time_limit(request: Request) -> Response:
+    @app.serve(SET_JOB_TIME_LIMIT)
+    async def set_time_limit(request: Request) -> JobDocument:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         change = await _job_changes.set_time_limit(request, workloads, job.id)
         set_job_subject(request, job, change)
-        return json_response(describe_job(workloads.view(job.id)))
+        return describe_job(workloads.view(job.id))
 
-    @app.post("/v1/jobs/{job}/change-many")
-    async def change_many(request: Request) -> Response:
+    @app.serve(CHANGE_JOBS)
+    async def change_many(request: Request) -> ChangedJobs:
         # The right to change the job in the path is the right to change its user's other jobs.
         owner = workloads.find(id_of(request.path_params["job"])).owner
         by = await authorize(request, owner)
@@ -205,18 +223,16 @@ def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
 def _add_file_and_log_routes(
     app: App, workloads: WorkloadManager, files: _job_files.JobFiles
 ) -> None:
-    @app.post("/v1/jobs/{job}/delete-files")
-    async def delete_files(request: Request) -> Response:
+    @app.serve(DELETE_JOB_FILES)
+    async def delete_files(request: Request) -> JobFileDeletion:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         is_deleted = await files.delete(job.id)
         set_job_subject(request, job)
-        return json_response(
-            JobFileDeletion(schema=_job_files.SCHEMA, job=job.id, is_deleted=is_deleted)
-        )
+        return JobFileDeletion(schema=DELETE_JOB_FILES.schema, job=job.id, is_deleted=is_deleted)
 
-    @app.get("/v1/jobs/{job}/logs")
-    async def logs(request: Request) -> Response:
+    @app.serve(JOB_LOGS)
+    async def logs(request: Request) -> JobLogs | Response:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         cursor = request.query_params.get("cursor", "")
@@ -230,7 +246,7 @@ def _add_file_and_log_routes(
         except OSError as error:
             return error_response(f"cannot read the job's log: {error.strerror}", 500, "unreadable")
         document: JobLogs = {
-            "schema": LOGS_SCHEMA,
+            "schema": JOB_LOGS.schema,
             "job": job.id,
             "text": output.text,
             "epoch": await trio.to_thread.run_sync(last_epoch, folder),
@@ -242,16 +258,16 @@ def _add_file_and_log_routes(
             "to_node": job.to_name or job.to_node or None,
             "are_files_deleted": await files.are_deleted(job),
         }
-        return json_response(document)
+        return document
 
-    @app.get("/v1/jobs/{job}/explain")
-    async def explain(request: Request) -> Response:
+    @app.serve(EXPLAIN_JOB)
+    async def explain(request: Request) -> JobExplanation:
         job = workloads.find(id_of(request.path_params["job"]))
         if not job.is_held:
             raise JobRefused(f"job {job.id} is {job.phase} and no longer scheduled on this node")
         document = workloads.explain(job)
         document["power_cap"] = describe_power_cap(workloads, job)
-        return json_response(document)
+        return document
 
 
 def set_job_subject(request: Request, job: Job, *details: str) -> None:

@@ -6,21 +6,19 @@ job. A job's `whereabouts` are its state on every node, and its `trace` follows 
 its last known node.
 """
 
-from typing import TYPE_CHECKING, TypedDict
+from typing import TypedDict
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from esnode.agent.api.access.requests import set_unchanged
 from esnode.agent.api.jobs import authorize, id_of, owner_of, request_caller, set_job_subject
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response, json_response
 from esnode.base.inputs.names import fold_name
 from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import refusal_code
 from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move, plan_drain
 from esnode.jobs.cluster.queries.document import (
-    MOVES_SCHEMA,
     describe_blocked,
     describe_cluster_jobs,
     describe_migration,
@@ -40,9 +38,15 @@ from esnode.jobs.migration.outbound import OutboundMigration
 from esnode.jobs.model.ids import is_job_id
 from esnode.jobs.model.program import NO_PROGRAM
 from esnode.jobs.model.spec_parser import submitted_spec
+from esnode.model.documents.gpus import ClusterGpus
+from esnode.model.documents.jobs import ClusterJobList, JobCheck, QueueSettings
 from esnode.model.documents.migrations import (
     DrainStepRow,
+    JobRecoveryPlan,
+    JobTrace,
+    JobWhereabouts,
     MigrationList,
+    MigrationOptions,
     MigrationRow,
     NodeDrainPlan,
     SchedulerMigration,
@@ -50,13 +54,17 @@ from esnode.model.documents.migrations import (
     StayingJobList,
     StayingJobRow,
 )
-from esnode.model.routes.jobs import CHECK_JOB
-
-if TYPE_CHECKING:
-    from esnode.model.documents.jobs import JobCheck
-
-BLOCKED_JOBS_SCHEMA = "esnode.jobs_that_stay/1"
-DRAIN_PLAN_SCHEMA = "esnode.drain_plan/1"
+from esnode.model.routes.jobs import CHECK_JOB, CLUSTER_GPUS, CLUSTER_JOBS, QUEUE_SETTINGS
+from esnode.model.routes.migration import (
+    DRAIN_PLAN,
+    JOB_TRACE,
+    JOB_WHEREABOUTS,
+    JOBS_THAT_STAY,
+    MIGRATE_JOB,
+    MIGRATION_OPTIONS,
+    MIGRATIONS,
+    RECOVERY_PLAN,
+)
 
 
 class _SchedulerPart(TypedDict, total=False):
@@ -68,12 +76,12 @@ def add_migration_views(
 ) -> None:
     """Add the public routes for migrations and the cluster-wide job list."""
 
-    @app.get("/v1/migrations")
-    async def migrations(request: Request) -> Response:
+    @app.serve(MIGRATIONS)
+    async def migrations(request: Request) -> MigrationList:
         now = migration_service.inbound.clock()
         scheduled = migration_service.scheduler_migrations
         document: MigrationList = {
-            "schema": MOVES_SCHEMA,
+            "schema": MIGRATIONS.schema,
             "migrations": [
                 _describe(migration, workloads) for migration in migration_service.migrations()
             ],
@@ -87,36 +95,32 @@ def add_migration_views(
                 for reservation in migration_service.places()
             ],
         }
-        return json_response(document)
+        return document
 
-    @app.get("/v1/cluster/jobs")
-    async def cluster_jobs(request: Request) -> Response:
+    @app.serve(CLUSTER_JOBS)
+    async def cluster_jobs(request: Request) -> ClusterJobList | Response:
         """Public, because peers return no more than their `/v1/jobs` shows."""
         is_all = request.query_params.get("all") == "1"
         job_id = request.query_params.get("job", "")
         job_id = job_id if is_job_id(job_id) else ""
         if request.query_params.get("standalone") == "1" and migration_service.peers.own() is None:
-            return json_response(
-                describe_standalone_jobs(migration_service.listing, is_all=is_all, job_id=job_id)
-            )
+            return describe_standalone_jobs(migration_service.listing, is_all=is_all, job_id=job_id)
         try:
             listing = await migration_service.listing.list_jobs(
                 is_all=is_all, rack=_rack_of(request), job_id=job_id
             )
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, refusal_code(str(failed)))
-        return json_response(describe_cluster_jobs(listing))
+        return describe_cluster_jobs(listing)
 
-    @app.get("/v1/cluster/job-limits")
-    async def job_limits(request: Request) -> Response:
-        return json_response(
-            describe_queue_settings(migration_service.peers.operator_commands().queue)
-        )
+    @app.serve(QUEUE_SETTINGS)
+    async def job_limits(request: Request) -> QueueSettings:
+        return describe_queue_settings(migration_service.peers.operator_commands().queue)
 
-    @app.get("/v1/cluster/gpus")
-    async def cluster_gpus(request: Request) -> Response:
+    @app.serve(CLUSTER_GPUS)
+    async def cluster_gpus(request: Request) -> ClusterGpus:
         assert migration_service.gpus is not None
-        return json_response(await migration_service.gpus.list_gpus(_rack_of(request)))
+        return await migration_service.gpus.list_gpus(_rack_of(request))
 
 
 def add_migration_controls(
@@ -124,8 +128,8 @@ def add_migration_controls(
 ) -> None:
     """Add the control routes for migration."""
 
-    @app.post("/v1/control/jobs/check")
-    async def check_job(request: Request) -> Response:
+    @app.serve(CHECK_JOB)
+    async def check_job(request: Request) -> JobCheck:
         spec = submitted_spec((await json_body(request)).get("spec"))
         owner = await owner_of(request_caller(request))
         assert migration_service.scheduler.checker is not None
@@ -149,10 +153,10 @@ def add_migration_controls(
             "placement_error": result.placement_error,
             "folder_warning": folder_warning,
         }
-        return json_response(document)
+        return document
 
-    @app.post("/v1/jobs/{job}/move")
-    async def move(request: Request) -> Response:
+    @app.serve(MIGRATE_JOB)
+    async def move(request: Request) -> StartedMigrations | Response:
         body = await json_body(request)
         to = optional_string(body, "to")
         is_dry_run = body.get("dry_run", False)
@@ -173,20 +177,20 @@ def add_migration_controls(
             return json_response(describe_options(job.id, options, refusal, effect=effect))
         migration = await migration_service.send(job, to, by=by)
         set_job_subject(request, job)
-        return json_response(
-            StartedMigrations(schema=MOVES_SCHEMA, migrations=[_describe(migration, workloads)])
+        return StartedMigrations(
+            schema=MIGRATIONS.schema, migrations=[_describe(migration, workloads)]
         )
 
     app.explain(MigrationRefused, lambda error: error_response(str(error), 409, "not-moved"))
 
-    @app.get("/v1/jobs/{job}/options")
-    async def options(request: Request) -> Response:
+    @app.serve(MIGRATION_OPTIONS)
+    async def options(request: Request) -> MigrationOptions:
         job = workloads.find(id_of(request.path_params["job"]))
         search = migration_service.scheduler.looked_for(job.id)
         reason = migration_service.outbound.refusal_reason(job)
         if search is None:
-            return json_response(describe_options(job.id, (), reason))
-        document = describe_options(
+            return describe_options(job.id, (), reason)
+        return describe_options(
             job.id,
             search.options,
             reason,
@@ -194,20 +198,19 @@ def add_migration_controls(
             not_asked_count=search.not_asked_count,
             age_seconds=migration_service.scheduler.clock() - search.at_seconds,
         )
-        return json_response(document)
 
-    @app.get("/v1/migrations/held/{node}")
-    async def blocked_jobs(request: Request) -> Response:
+    @app.serve(JOBS_THAT_STAY)
+    async def blocked_jobs(request: Request) -> StayingJobList | Response:
         node = _node_of(request.path_params["node"])
         try:
             blocked = await migration_service.staying.at(node)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
         rows = [StayingJobRow(job=row.job, name=row.name, reason=row.reason) for row in blocked]
-        return json_response(StayingJobList(schema=BLOCKED_JOBS_SCHEMA, node=node.hex(), jobs=rows))
+        return StayingJobList(schema=JOBS_THAT_STAY.schema, node=node.hex(), jobs=rows)
 
-    @app.get("/v1/cluster/drain-plan/{node}")
-    async def drain_plan(request: Request) -> Response:
+    @app.serve(DRAIN_PLAN)
+    async def drain_plan(request: Request) -> NodeDrainPlan | Response:
         node = _node_of(request.path_params["node"])
         try:
             plan = await plan_drain(
@@ -225,33 +228,31 @@ def add_migration_controls(
             ]
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
-        return json_response(NodeDrainPlan(schema=DRAIN_PLAN_SCHEMA, node=node.hex(), jobs=steps))
+        return NodeDrainPlan(schema=DRAIN_PLAN.schema, node=node.hex(), jobs=steps)
 
-    @app.get("/v1/cluster/recovery-plan")
-    async def recovery_plan(request: Request) -> Response:
+    @app.serve(RECOVERY_PLAN)
+    async def recovery_plan(request: Request) -> JobRecoveryPlan | Response:
         nodes = [
             _node_of(text) for text in request.query_params.get("nodes", "").split(",") if text
         ]
         assert migration_service.recovery is not None
         try:
-            return json_response(await migration_service.recovery.plan(nodes))
+            return await migration_service.recovery.plan(nodes)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, refusal_code(str(failed)))
 
-    @app.get("/v1/jobs/{job}/whereabouts")
-    async def whereabouts(request: Request) -> Response:
+    @app.serve(JOB_WHEREABOUTS)
+    async def whereabouts(request: Request) -> JobWhereabouts:
         job = workloads.find(id_of(request.path_params["job"]))
         records = await migration_service.ownership.whereabouts(job.id)
         local_node = migration_service.peers.own()
-        return json_response(
-            describe_whereabouts(job, local_node, records, migration_service.peers)
-        )
+        return describe_whereabouts(job, local_node, records, migration_service.peers)
 
-    @app.get("/v1/jobs/{job}/trace")
-    async def job_trace(request: Request) -> Response:
+    @app.serve(JOB_TRACE)
+    async def job_trace(request: Request) -> JobTrace:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
-        return json_response(describe_trace(job, await trace(job, migration_service.ownership)))
+        return describe_trace(job, await trace(job, migration_service.ownership))
 
 
 def _rack_of(request: Request) -> str:

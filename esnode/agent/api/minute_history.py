@@ -9,8 +9,7 @@ import trio
 
 from cluster.identity.chains import NodeIdentity
 from esnode.agent.api.query_string import BadQuery, parse_query
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.base.clock import unix_seconds
 from esnode.base.inputs.errors import BadValue, shortened
 from esnode.base.inputs.names import fold_name
@@ -76,8 +75,8 @@ class MinuteHistoryApi:
 
     def add_routes(self, app: App) -> None:
         """Add both routes."""
-        app.get("/v1/history/minutes")(self._get_series)
-        app.get("/v1/racks/{rack}/history")(self._get_rack)
+        app.serve(MINUTE_HISTORY)(self._get_series)
+        app.serve(RACK_HISTORY)(self._get_rack)
 
     async def answer_series(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve a peer's query."""
@@ -90,7 +89,7 @@ class MinuteHistoryApi:
             records = [record for record in records if record["bound"] != NO_BUDGET]
         return json_parts(records)
 
-    async def _get_series(self, request: Request) -> Response:
+    async def _get_series(self, request: Request) -> HistoryDocument | Response:
         options = parse_query(request, Options)
         try:
             parse_selectors(options.metric)
@@ -98,7 +97,7 @@ class MinuteHistoryApi:
             raise BadQuery(f"{shortened(options.metric)!r} {error}") from None
         name = fold_name(options.node)
         if name in ("", self._peers.own_name()):
-            return json_response(await self._series(options))
+            return await self._series(options)
         named = [peer for peer in self._peers.members() if peer.name == name]
         if not named:
             return error_response(f"There is no node named {shortened(name)!r}.", 404, "no-node")
@@ -109,9 +108,9 @@ class MinuteHistoryApi:
             message = f"The history of {name} is unavailable: {reason}"
             return error_response(message, 502, "node-unreachable")
         _, document = replies[0]
-        return json_response(document)
+        return document
 
-    async def _get_rack(self, request: Request) -> Response:
+    async def _get_rack(self, request: Request) -> RackHistory | Response:
         rack = fold_name(request.path_params["rack"])
         own = self._peers.own()
         is_own = own is not None and own.rack == rack
@@ -139,7 +138,7 @@ class MinuteHistoryApi:
             "nodes": sorted(filter(records.get, records), key=by_length),
             "unreachable": errors,
         }
-        return json_response(document)
+        return document
 
     async def _series(self, options: Options) -> HistoryDocument:
         to_ms = round(1000 * self._unix_clock())

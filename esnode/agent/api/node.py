@@ -16,15 +16,30 @@ from esnode.agent.api.jobs import add_job_controls, add_job_views
 from esnode.agent.api.negotiate import wants_html
 from esnode.agent.api.orchestrator import add_orchestrator_routes
 from esnode.agent.api.power import add_power_routes
-from esnode.agent.api.responses import error_response, json_response
 from esnode.agent.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.agent.api.status import is_healthy
-from esnode.agent.api.web import App, HTTPException, Request, Response, event_stream
+from esnode.agent.api.web import (
+    App,
+    HTTPException,
+    Request,
+    Response,
+    error_response,
+    event_stream,
+    json_response,
+)
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
 from esnode.jobs.manager import WorkloadManager
 from esnode.model.documents.agent import Liveness, Readiness
 from esnode.model.readings.snapshot import Snapshot
+from esnode.model.routes.node import (
+    INDEX,
+    LIVENESS,
+    READINESS,
+    STATUS,
+    STATUS_STREAM,
+    VERSIONED_STATUS,
+)
 from esnode.power.node.controller import PowerController
 from esnode.power.node.readiness import power_gate_of, why_nvml_is_needed
 
@@ -36,7 +51,7 @@ TICK_LATE_SECONDS = 5.0
 
 _FIRST_READINGS_SECONDS = 1.5
 
-INDEX = f"""esnode {__version__}
+INDEX_TEXT = f"""esnode {__version__}
 
 /metrics      Prometheus text, OpenMetrics by Accept header
               ?collect[]=gpu&collect[]=power   only these collectors
@@ -91,12 +106,12 @@ def make_app(
     if workloads is not None:
         _add_jobs(app, workloads, policy)
 
-    @app.get("/")
+    @app.serve(INDEX)
     async def index(request: Request) -> Response:
         is_browser = wants_html(request.headers.get("Accept", ""))
         if app.browser_route and (is_browser or "asset" in request.query_params):
             return await app.browser_route(request)
-        return Response(INDEX, headers={"Vary": "Accept"}, media_type="text/plain")
+        return Response(INDEX_TEXT, headers={"Vary": "Accept"}, media_type="text/plain")
 
     add_status_routes(app, snapshots, power)
     _explain_problems(app)
@@ -106,8 +121,6 @@ def make_app(
 def add_status_routes(app: App, snapshots: SnapshotCache, power: PowerController | None) -> None:
     """Add the status document, its stream and the health checks."""
 
-    @app.get("/status")
-    @app.get("/v1/status")
     async def status(request: Request) -> Response:
         await _wait_for_first_readings(snapshots)
         cached = await snapshots.first()
@@ -115,7 +128,10 @@ def add_status_routes(app: App, snapshots: SnapshotCache, power: PowerController
             return error_response("the agent is stopping", 503)
         return Response(cached.status, media_type="application/json")
 
-    @app.get("/events")
+    app.serve(STATUS)(status)
+    app.serve(VERSIONED_STATUS)(status)
+
+    @app.serve(STATUS_STREAM)
     async def events(request: Request) -> Response:
         last_event_id = request.headers.get("Last-Event-ID")
         return event_stream(stream(snapshots, last_event_id))
@@ -140,18 +156,18 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
     settings are valid and its readings fresh.
     """
 
-    @app.get("/healthz")
-    async def healthz(request: Request) -> Response:
+    @app.serve(LIVENESS)
+    async def healthz(request: Request) -> Liveness | Response:
         age_seconds = _tick_age(snapshots)
         if age_seconds is None or age_seconds > TICK_LATE_SECONDS + snapshots.rest_seconds:
             return json_response(Liveness(status="late", tick_age_seconds=age_seconds), 503)
         needs_nvml = request.query_params.get("nvml") in ("1", "true")
         if power is not None and needs_nvml and (reason := why_nvml_is_needed(power)):
             return json_response(Liveness(status="no-nvml", reason=reason), 503)
-        return json_response(Liveness(status="ok", tick_age_seconds=age_seconds), 200)
+        return Liveness(status="ok", tick_age_seconds=age_seconds)
 
-    @app.get("/readyz")
-    async def readyz(request: Request) -> Response:
+    @app.serve(READINESS)
+    async def readyz(request: Request) -> Readiness | Response:
         # A rolling update must stop at the first node that rejects its new settings.
         if snapshots.latest and (mistake := _config_mistake(snapshots.latest)):
             return json_response(Readiness(status="invalid-config", reason=mistake), 503)
@@ -164,9 +180,7 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
                 return json_response(Readiness(status="gate-closed", reason=reason), 503)
         latest = snapshots.latest
         assert latest is not None
-        return json_response(
-            Readiness(status="ok", healthy=is_healthy(latest.snapshot, latest.conditions)), 200
-        )
+        return Readiness(status="ok", healthy=is_healthy(latest.snapshot, latest.conditions))
 
 
 def _config_mistake(cached: CachedSnapshot) -> str:

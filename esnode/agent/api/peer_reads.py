@@ -13,11 +13,11 @@ from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
 from esnode.agent.api.access.recorder import AccessRecorder
 from esnode.agent.api.access.requests import Origin
-from esnode.agent.api.responses import error_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.federation.fanout import json_parts
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.cluster.queries.forwarding_wire import Reply
+from esnode.model.routes.cluster import READ_FROM_NODE
 from esnode.model.routes.route import Interface
 from esnode.model.routes.table import is_readable_by_peers
 
@@ -28,7 +28,7 @@ READ = "node-read/1"
 def add_peer_reads(app: App, peers: MigrationPeers) -> None:
     """Add `GET /v1/control/nodes/ID?path=PATH`."""
 
-    @app.get("/v1/control/nodes/{node}")
+    @app.serve(READ_FROM_NODE)
     async def read_node(request: Request) -> Response:
         node = NodeId.parse(request.path_params["node"])
         path = request.query_params.get("path", "/status")

@@ -3,57 +3,67 @@
 The handlers import their modules on first use, so that an agent without profiles never loads them.
 """
 
-from typing import TYPE_CHECKING
-
 from esnode.agent.api.access.requests import caller_name, set_subject
 from esnode.agent.api.request_body import BadRequest, json_body, required_string
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, error_response
 from esnode.base.inputs.errors import BadDocument
 from esnode.control.policy.dependencies import PolicyRefused
 from esnode.control.policy.service import PolicyService
-from esnode.model.routes.control import APPLY_POLICY
-
-if TYPE_CHECKING:
-    from esnode.model.documents.policies import PolicyChange
+from esnode.model.documents.policies import (
+    EfficiencyStatus,
+    PolicyChange,
+    PolicyDrift,
+    PolicyHistory,
+    PolicyPlan,
+    PolicyStatus,
+)
+from esnode.model.routes.control import (
+    APPLY_POLICY,
+    CLUSTER_POLICIES,
+    DELETE_POLICY,
+    EFFICIENCY,
+    PLAN_POLICY,
+    POLICY_HISTORY,
+    POLICY_STATUS,
+)
 
 
 def add_policy_views(app: App, policies: PolicyService) -> None:
     """Add the public status routes."""
     app.explain(PolicyRefused, lambda error: error_response(str(error), 409, "refused"))
 
-    @app.get("/v1/policy")
-    async def policy_status(request: Request) -> Response:
+    @app.serve(POLICY_STATUS)
+    async def policy_status(request: Request) -> PolicyStatus:
         from esnode.control.policy.status import status_document
 
-        return json_response(status_document(await policies.engine()))
+        return status_document(await policies.engine())
 
-    @app.get("/v1/efficiency")
-    async def efficiency(request: Request) -> Response:
+    @app.serve(EFFICIENCY)
+    async def efficiency(request: Request) -> EfficiencyStatus:
         engine = await policies.engine()
         snapshot, workloads, _ = engine.survey()
-        return json_response(engine.efficiency.document(snapshot, workloads))
+        return engine.efficiency.document(snapshot, workloads)
 
 
 def add_policy_controls(app: App, policies: PolicyService) -> None:
     """Add the routes of the control socket."""
 
-    @app.get("/v1/policy/history")
-    async def policy_history(request: Request) -> Response:
+    @app.serve(POLICY_HISTORY)
+    async def policy_history(request: Request) -> PolicyHistory:
         from esnode.control.policy.status import history_document
 
         engine = await policies.engine()
         await engine.refresh()
-        return json_response(history_document(engine))
+        return history_document(engine)
 
-    @app.get("/v1/policy/cluster")
-    async def policy_drift(request: Request) -> Response:
+    @app.serve(CLUSTER_POLICIES)
+    async def policy_drift(request: Request) -> PolicyDrift:
         from esnode.control.policy.drift import drift_document
 
-        return json_response(await drift_document(await policies.engine()))
+        return await drift_document(await policies.engine())
 
-    @app.post("/v1/control/policy/plan")
-    async def plan_profile(request: Request) -> Response:
+    @app.serve(PLAN_POLICY)
+    async def plan_profile(request: Request) -> PolicyPlan:
         from esnode.control.policy.cluster_plan import node_plans
         from esnode.control.policy.parser import parse_profile
         from esnode.control.policy.plan import plan_document
@@ -71,18 +81,18 @@ def add_policy_controls(app: App, policies: PolicyService) -> None:
         if source is Source.CLUSTER:
             peers = engine.cluster_peers()
             plan = await node_plans(peers, required_string(body, "text"), plan)
-        return json_response(plan)
+        return plan
 
-    @app.post("/v1/control/policy/apply")
-    async def apply_profile(request: Request) -> Response:
+    @app.serve(APPLY_POLICY)
+    async def apply_profile(request: Request) -> PolicyChange:
         return await _change(request, policies, is_deletion=False)
 
-    @app.post("/v1/control/policy/delete")
-    async def delete_profile(request: Request) -> Response:
+    @app.serve(DELETE_POLICY)
+    async def delete_profile(request: Request) -> PolicyChange:
         return await _change(request, policies, is_deletion=True)
 
 
-async def _change(request: Request, policies: PolicyService, *, is_deletion: bool) -> Response:
+async def _change(request: Request, policies: PolicyService, *, is_deletion: bool) -> PolicyChange:
     from esnode.control.policy.status import describe_revision
 
     body = await json_body(request)
@@ -97,5 +107,4 @@ async def _change(request: Request, policies: PolicyService, *, is_deletion: boo
         raise BadRequest(f"profile: {error}") from None
     set_subject(request, revision.name, revision.name)
     await engine.evaluate_now()
-    change: PolicyChange = {"schema": APPLY_POLICY.schema, **describe_revision(revision)}
-    return json_response(change)
+    return {"schema": APPLY_POLICY.schema, **describe_revision(revision)}

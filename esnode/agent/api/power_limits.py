@@ -6,7 +6,6 @@ limited row or feed after the limit was signed.
 """
 
 import re
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -14,22 +13,21 @@ from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.power.domain_ids import domain_id_of
 from cluster.power.ledger.commands import RELEASE_EVIDENCE, RetireCommand, power_command_of
 from cluster.power.ledger.domain_config import domain_configs_of
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.base.times import utc_text
 from esnode.federation.service import ClusterService
+from esnode.model.documents.limits import LimitList
+from esnode.model.documents.rack_power import RecordedLimit
+from esnode.model.routes.power import LIMIT_RECORD, LIMITS
 from esnode.power.curtailment.recorder import LimitRecorder
 from esnode.power.report.status_limits import OVER, describe_limits
-
-if TYPE_CHECKING:
-    from esnode.model.documents.rack_power import RecordedLimit
 
 
 def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder) -> None:
     """Add `GET /v1/power/limits` and `GET /v1/power/limits/ID`."""
 
-    @app.get("/v1/power/limits")
-    async def limits(request: Request) -> Response:
+    @app.serve(LIMITS)
+    async def limits(request: Request) -> LimitList:
         roster = cluster.running().peer.roster
         document = describe_limits(roster.limit_log.limits, recorder.unix_seconds())
         budgeted_domains = domain_configs_of(roster.log)
@@ -43,10 +41,10 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
             limit["unenforced_racks"] = [
                 rack for rack in racks if domain_id_of(rack) not in budgeted_domains
             ]
-        return json_response(document)
+        return document
 
-    @app.get("/v1/power/limits/{limit}")
-    async def limit_record(request: Request) -> Response:
+    @app.serve(LIMIT_RECORD)
+    async def limit_record(request: Request) -> RecordedLimit | Response:
         limit_id = request.path_params["limit"]
         day = request.query_params.get("date", "")
         if not re.fullmatch("[0-9a-f]{8}", limit_id):
@@ -56,11 +54,11 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
             record for record in records if utc_text(record.start_unix_seconds).startswith(day)
         ]
         document: RecordedLimit = {
-            "schema": "esnode.power_limit/1",
+            "schema": LIMIT_RECORD.schema,
             "now_unix_seconds": recorder.unix_seconds(),
             "record": msgspec.to_builtins(matching[-1]) if matching else None,
         }
-        return json_response(document)
+        return document
 
 
 @cached_per_log

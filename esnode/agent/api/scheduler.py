@@ -6,14 +6,13 @@ from cluster.migration.causes import Cause
 from esnode.agent.api.access.requests import set_subject, set_unchanged
 from esnode.agent.api.jobs import authorize
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string, required_string
-from esnode.agent.api.responses import error_response, json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request, error_response
 from esnode.control.schedulers import status
 from esnode.control.schedulers.model import Reason, SchedulerError
 from esnode.control.schedulers.service import SchedulerService
 from esnode.jobs.model.job import Owner
-from esnode.model.documents.migrations import SchedulerMigrationStart
-from esnode.model.routes.migration import MIGRATE_SCHEDULER_JOB
+from esnode.model.documents.migrations import SchedulerMigrationStart, SchedulerStatus
+from esnode.model.routes.migration import MIGRATE_SCHEDULER_JOB, SCHEDULER
 
 CHECK_SECONDS = 40.0
 """Shorter than the caller's timeout, so that no migration starts after the caller has given up."""
@@ -22,9 +21,9 @@ CHECK_SECONDS = 40.0
 def add_scheduler_views(app: App, service: SchedulerService) -> None:
     """Add the public route."""
 
-    @app.get("/v1/scheduler")
-    async def scheduler(request: Request) -> Response:
-        return json_response(status.describe(service))
+    @app.serve(SCHEDULER)
+    async def scheduler(request: Request) -> SchedulerStatus:
+        return status.describe(service)
 
 
 def add_scheduler_controls(app: App, service: SchedulerService) -> None:
@@ -33,8 +32,8 @@ def add_scheduler_controls(app: App, service: SchedulerService) -> None:
         SchedulerError, lambda error: error_response(f"Not migrated: {error}", 409, "not-moved")
     )
 
-    @app.post("/v1/scheduler/migrate")
-    async def migrate(request: Request) -> Response:
+    @app.serve(MIGRATE_SCHEDULER_JOB)
+    async def migrate(request: Request) -> SchedulerMigrationStart:
         body = await json_body(request)
         to = optional_string(body, "to") or ""
         is_dry_run = body.get("dry_run", False)
@@ -55,8 +54,6 @@ def add_scheduler_controls(app: App, service: SchedulerService) -> None:
             set_subject(request, job.id, job.id)
             reason = Reason(Cause.OPERATOR, f"requested by {caller}")
             migration = status.describe_migration(await service.migrator.start(job, reason, to))
-        return json_response(
-            SchedulerMigrationStart(
-                schema=MIGRATE_SCHEDULER_JOB.schema, candidate=candidate, migration=migration
-            )
+        return SchedulerMigrationStart(
+            schema=MIGRATE_SCHEDULER_JOB.schema, candidate=candidate, migration=migration
         )

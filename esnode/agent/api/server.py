@@ -16,8 +16,7 @@ import trio
 from cluster.base import system
 from esnode.agent.api.certificate import Certificate
 from esnode.agent.api.connection import Client, Connection, HttpConnection, client_of
-from esnode.agent.api.responses import error_response
-from esnode.agent.api.web import ASGIApp, Receive, Scope, Send
+from esnode.agent.api.web import ASGIApp, Receive, Scope, Send, error_response
 from esnode.base.socket_access import GROUP, USERS_GROUP
 
 log = structlog.get_logger("esnode.server")

@@ -2,27 +2,24 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from esnode.agent.api.responses import json_response
-from esnode.agent.api.web import App, Request, Response
+from esnode.agent.api.web import App, Request
 from esnode.config import LoadedConfig
 from esnode.config.load import FILE_NAME, SYSTEM_FILE
 from esnode.config.metric_sets import SETS
-
-if TYPE_CHECKING:
-    from esnode.model.documents.agent import AgentSettings
+from esnode.model.documents.agent import AgentSettings
+from esnode.model.routes.node import SETTINGS
 
 
 def add_settings_view(app: App, current: Callable[[], LoadedConfig], *, shows_file: bool) -> None:
     """Add the route. The path of the configuration file is for the control socket only."""
 
-    @app.get("/v1/settings")
-    async def settings(request: Request) -> Response:
+    @app.serve(SETTINGS)
+    async def settings(request: Request) -> AgentSettings:
         loaded = current()
         config = loaded.config
         document: AgentSettings = {
-            "schema": "esnode.settings/1",
+            "schema": SETTINGS.schema,
             "listen_address": str(config.listen_address),
             "has_tls": config.tls_certificate_path is not None,
             "orchestrator": {
@@ -42,7 +39,7 @@ def add_settings_view(app: App, current: Callable[[], LoadedConfig], *, shows_fi
                 for key, origin in loaded.origins.items()
                 if origin.source not in ("default", "file")
             ]
-        return json_response(document)
+        return document
 
 
 def _reloaded_file(loaded: LoadedConfig) -> Path:

@@ -11,6 +11,7 @@ from collections.abc import (
     Callable,
     Mapping,
     MutableMapping,
+    Sequence,
 )
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
@@ -26,6 +27,8 @@ from quart_trio.wrappers import TrioResponse
 from werkzeug import exceptions
 from werkzeug.datastructures import Headers
 
+from esnode.model.routes.route import Route
+
 log = structlog.get_logger("esnode.api")
 
 BODY_BYTES_MAX = 256 * 1024
@@ -38,7 +41,8 @@ Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Scope]]
 Send = Callable[[Scope], Awaitable[None]]
 ASGIApp = Callable[[Scope, Receive, Send], Awaitable[None]]
-Route = Callable[["Request"], Awaitable["Response"]]
+Handler = Callable[["Request"], Awaitable["Response"]]
+_Document = TypeVar("_Document")
 Problem = TypeVar("Problem", bound=Exception)
 
 
@@ -140,11 +144,11 @@ class _RequestTask(TrioASGIHTTPConnection):
 class App:
     """An ASGI application. In a route's path, `{name}` matches one segment.
 
-    A thin layer over Quart: a route takes a `Request` and returns a `Response`. An exception that a
+    A thin layer over Quart: a route's handler takes a `Request`. An exception that a
     route raises is answered by the handler that `explain` registered for its nearest base class.
     """
 
-    _guard: Callable[[str, Route, Request], Awaitable[Response]] | None = None
+    _guard: Callable[[str, Handler, Request], Awaitable[Response]] | None = None
     """Runs in place of each route, and gets its name, such as `GET /v1/jobs/{job}`."""
 
     def __init__(self) -> None:
@@ -154,7 +158,7 @@ class App:
         # Quart would end event streams after 60 s.
         self.quart.config.update(MAX_CONTENT_LENGTH=BODY_BYTES_MAX, RESPONSE_TIMEOUT=None)
         self.quart.register_error_handler(Exception, self._handle_error)
-        self.browser_route: Route | None = None
+        self.browser_route: Handler | None = None
         """Answers the requests of browsers for `/`."""
         self._asgi: Any = self.quart
         self._handlers: dict[type, Callable[[Any], Response]] = {
@@ -170,16 +174,26 @@ class App:
             {"scheme": "http", "http_version": "1.1", **scope, "path": path}, receive, send
         )
 
-    def get(self, path: str) -> Callable[[Route], Route]:
-        """Register a route for GET and HEAD."""
-        return lambda route: self.add_route(path, route, ["GET"])
+    def serve(
+        self, route: Route[_Document]
+    ) -> Callable[[Callable[[Request], Awaitable[_Document | Response]]], None]:
+        """Register the handler of a declared route. A GET route also answers HEAD.
 
-    def post(self, path: str) -> Callable[[Route], Route]:
-        """Register a route for POST."""
-        return lambda route: self.add_route(path, route, ["POST"])
+        The handler returns the route's document. For another status, a stream or a body that is
+        encoded already, it returns a `Response`.
+        """
 
-    def add_route(self, path: str, route: Route, methods: list[str]) -> Route:
-        """Register a route."""
+        def register(handler: Callable[[Request], Awaitable[Any]]) -> None:
+            async def respond(request: Request) -> Response:
+                result = await handler(request)
+                return result if isinstance(result, Response) else json_response(result)
+
+            self.add_route(route.path, respond, [route.method])
+
+        return register
+
+    def add_route(self, path: str, route: Handler, methods: list[str]) -> None:
+        """Add a rule to the router. The agent's routes use `serve`."""
 
         async def view(**path_params: str) -> Response:
             request = Request({**quart.request.scope, "path_params": path_params})
@@ -192,13 +206,12 @@ class App:
         self.quart.add_url_rule(
             rule, f"{methods} {path}", view, methods=methods, provide_automatic_options=False
         )
-        return route
 
-    def set_guard(self, guard: Callable[[str, Route, Request], Awaitable[Response]]) -> None:
+    def set_guard(self, guard: Callable[[str, Handler, Request], Awaitable[Response]]) -> None:
         """Set the function that authorizes each request, and then runs its route."""
         self._guard = guard
 
-    async def _run_route(self, path: str, route: Route, request: Request) -> Response:
+    async def _run_route(self, path: str, route: Handler, request: Request) -> Response:
         if self._guard is None:
             return await route(request)
         method = "GET" if request.method == "HEAD" else request.method
@@ -224,6 +237,19 @@ def _internal_error(error: Exception) -> Response:
     log.error("request_failed", path=quart.request.path, exc_info=error)
     text = """{"error": "internal error; see the agent's log"}\n"""
     return Response(text, 500, media_type="application/json")
+
+
+def json_response(
+    document: Mapping[str, object] | Sequence[Mapping[str, object]], code: int = 200
+) -> Response:
+    """Return a JSON response."""
+    body = json.dumps(document, separators=(",", ":"), allow_nan=False) + "\n"
+    return Response(body, code, media_type="application/json")
+
+
+def error_response(message: str, code: int, word: str = "") -> Response:
+    """Return an error response with a message and an optional machine-readable code."""
+    return json_response({"error": message, "code": word} if word else {"error": message}, code)
 
 
 def event_stream(pieces: AsyncGenerator[bytes, None]) -> Response:

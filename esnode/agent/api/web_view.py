@@ -7,8 +7,7 @@ from typing import Any, NamedTuple
 
 import trio
 
-from esnode.agent.api.responses import error_response
-from esnode.agent.api.web import ASGIApp, Request, Response
+from esnode.agent.api.web import ASGIApp, Request, Response, error_response
 from esnode.views.web.address import Address
 from esnode.views.web.cache import ExpiringCache
 from esnode.views.web.documents import PublicDocuments

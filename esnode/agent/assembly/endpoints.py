@@ -13,6 +13,7 @@ from esnode.agent.assembly.observations import unusable_gpus
 from esnode.agent.controller import Controller
 from esnode.config import LoadedConfig
 from esnode.drivers.release import GpuReleaseManager
+from esnode.model.routes.control import REPORT
 
 
 def make_endpoints(components: Components, settings: Callable[[], LoadedConfig]) -> Endpoints:
@@ -20,7 +21,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
 
     def add_views(app: App) -> None:
         components.insights.add_routes(app)
-        app.get("/v1/report")(components.report_api.get)
+        app.serve(REPORT)(components.report_api.get)
         add_limit_routes(app, components.cluster, components.limit_recorder)
 
     _register_control_status_sections(components)

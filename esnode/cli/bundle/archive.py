@@ -31,6 +31,7 @@ from esnode.config import KEYS, Config
 from esnode.config.meters import parse_meters
 from esnode.config.values import MASK
 from esnode.model.readings.sample import Reading
+from esnode.model.routes.power import NODE_POWER
 
 # The allowed parts of the collectors' readings, of the agent's status, and of a meter's settings.
 HARDWARE_READINGS = (
@@ -143,7 +144,7 @@ def _agent_state(agent: str | AgentEndpoint | None) -> object:
     endpoint = url_endpoint(agent) if isinstance(agent, str) else agent
     try:
         status = fetch_status(endpoint)
-        power = request_document(endpoint, "/v1/power", schema="esnode.power/1")
+        power = request_document(endpoint, "/v1/power", schema=NODE_POWER.schema)
     except (AgentRefused, AgentUnreachable) as error:
         return {"unavailable": str(error)}
     gpus = [_select(gpu, AGENT_GPU_STATUS) for gpu in status.get("gpus") or ()]

@@ -28,6 +28,7 @@ from esnode.model.documents.other_rack import OtherRack, OtherRackPower, OtherRa
 from esnode.model.documents.power import DomainStatus, NodePowerStatus
 from esnode.model.domain_draw import with_draw
 from esnode.model.power_states import FAULTY_NODE_STATES
+from esnode.model.routes.power import RACK_POWER
 from esnode.power.report.verdict import domain_problem
 from esnode.sdk.base.errors import parsing_response
 from esnode.views.text.cluster_text import Units, colored, plain
@@ -195,7 +196,7 @@ def _other_rack(
     asked_rack: str, row: Mapping[str, object], power: Mapping[str, object]
 ) -> OtherRackStatus:
     merged = cast("OtherRack", {**row, "power": power})
-    return {"schema": "esnode.power_rack/1", "asked_rack": asked_rack, "rack": merged}
+    return {"schema": RACK_POWER.schema, "asked_rack": asked_rack, "rack": merged}
 
 
 def _with_site_verdict(domain: DomainStatus, rack: RackStatus) -> DomainStatus:

@@ -15,6 +15,7 @@ import click
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, note
 from esnode.cli.shared.text import echo, echo_progress
+from esnode.model.routes.cluster import SUBMIT_RECORD
 from esnode.sdk.base.errors import Incomplete, TimedOut
 from esnode.sdk.base.progress import POLL_SECONDS, Progress
 from esnode.sdk.base.session import Session
@@ -76,7 +77,7 @@ class ProgressPrinter:
 
 def print_result(line: str, *, as_json: bool, accepted: bool, **more: object) -> None:
     """Print the summary of a record, or why none was needed."""
-    document = {"schema": "esnode.operator_record/1", "accepted": accepted, "line": line, **more}
+    document = {"schema": SUBMIT_RECORD.schema, "accepted": accepted, "line": line, **more}
     echo(json.dumps(document, indent=2) if as_json else line)
 
 

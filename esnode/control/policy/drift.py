@@ -18,6 +18,7 @@ from esnode.control.policy.store import Revision, Source
 from esnode.federation.fanout import ask_peers
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.model.documents.policies import DriftState, NodeDrift, PolicyDrift
+from esnode.model.routes.control import CLUSTER_POLICIES
 
 CONCURRENT_REQUESTS = 32
 TIMEOUT_SECONDS = 20.0
@@ -88,7 +89,7 @@ async def drift_document(engine: PolicyEngine) -> PolicyDrift:
             rows[peer.name] = _failed(result) if isinstance(result, PeerRequestFailed) else result
         rows[host.keys.identity.name] = _compare(own, desired)
     nodes: list[NodeDrift] = [{"name": name, **rows[name]} for name in sorted(rows)]
-    return {"schema": "esnode.policy_drift/1", "nodes": nodes}
+    return {"schema": CLUSTER_POLICIES.schema, "nodes": nodes}
 
 
 def _failed(error: PeerRequestFailed) -> DriftState:

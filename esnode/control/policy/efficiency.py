@@ -14,6 +14,7 @@ from esnode.model.documents.policies import (
 )
 from esnode.model.job_states import Phase
 from esnode.model.readings.snapshot import Snapshot
+from esnode.model.routes.control import EFFICIENCY
 
 ENDED_JOBS_MAX = 20
 
@@ -54,7 +55,7 @@ class EfficiencyReport:
         ]
         listed = [*workloads, *(own_workload(job, snapshot) for job in ended[-ENDED_JOBS_MAX:])]
         return {
-            "schema": "esnode.efficiency/1",
+            "schema": EFFICIENCY.schema,
             "node": {
                 "power_watts": _figure(None if power is None else power.power_watts, is_metered),
                 "energy_joules": _figure(snapshot.power.node_energy_joules_total, is_metered),

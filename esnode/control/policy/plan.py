@@ -18,6 +18,7 @@ from esnode.control.policy.store import Source
 from esnode.control.policy.throughput import NO_SIGNAL
 from esnode.jobs.inventory.pace_tracker import work_total
 from esnode.model.documents.policies import PolicyPlan, PolicyVerdict, ProfileDifference
+from esnode.model.routes.control import PLAN_POLICY
 
 
 def plan_document(engine: PolicyEngine, profile: Profile, source: Source) -> PolicyPlan:
@@ -39,7 +40,7 @@ def plan_document(engine: PolicyEngine, profile: Profile, source: Source) -> Pol
     for rule in profile.rules:
         warnings += (f"{rule.name}: {line}" for line in _warnings(engine, rule, selected))
     return {
-        "schema": "esnode.policy_plan/1",
+        "schema": PLAN_POLICY.schema,
         "name": profile.name,
         "mode": engine.mode,
         "blocked": engine.authorizer.blocked,

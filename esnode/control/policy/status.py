@@ -16,6 +16,7 @@ from esnode.model.documents.policies import (
     PolicyStatus,
     ProfileRevision,
 )
+from esnode.model.routes.control import POLICY_HISTORY, POLICY_STATUS
 from esnode.telemetry.metrics.model import PolicyStats
 
 
@@ -24,7 +25,7 @@ def status_document(engine: PolicyEngine) -> PolicyStatus:
     _, _, gpus = engine.survey()
     limits = engine.limits
     return {
-        "schema": "esnode.policy_status/1",
+        "schema": POLICY_STATUS.schema,
         "mode": engine.mode,
         "blocked": engine.authorizer.blocked,
         "errors": engine.errors,
@@ -52,7 +53,7 @@ def history_document(engine: PolicyEngine) -> PolicyHistory:
     """List the stored revisions with their text; those of one source are oldest first."""
     in_force = [revision for revision, _ in engine.store.in_force.values()]
     return {
-        "schema": "esnode.policy_history/1",
+        "schema": POLICY_HISTORY.schema,
         "revisions": [
             {
                 **describe_revision(revision),

@@ -14,6 +14,7 @@ from esnode.jobs.inventory.workloads import Workload, tracked_workload
 from esnode.model.documents.migrations import SchedulerMigration, SchedulerStatus
 from esnode.model.job_states import JobState, Phase
 from esnode.model.readings.snapshot import Snapshot
+from esnode.model.routes.migration import SCHEDULER
 
 
 def describe(service: SchedulerService) -> SchedulerStatus:
@@ -22,7 +23,7 @@ def describe(service: SchedulerService) -> SchedulerStatus:
     node = service.publisher.node
     priority, gang = service.power_class()
     return {
-        "schema": "esnode.scheduler/1",
+        "schema": SCHEDULER.schema,
         "scheduler": config.scheduler,
         "mode": config.control_scheduler,
         "error": service.error or None,

@@ -65,6 +65,7 @@ from esnode.model.documents.membership import RackDetail
 from esnode.model.documents.power import DomainStatus
 from esnode.model.documents.verdict import RackVerdict
 from esnode.model.releases import parse_release
+from esnode.model.routes.cluster import CLUSTER_STATUS, RACK_STATUS
 from esnode.model.totals import sum_if_complete
 from esnode.power.report.cause import cause_in
 from esnode.power.report.rack_verdict import describe_work, verdict_of_summary, work_of_nodes
@@ -73,8 +74,6 @@ from esnode.power.report.status import BudgetConsumers
 if TYPE_CHECKING:
     from cluster.membership.peer import PeerView
 
-SCHEMA = "esnode.cluster_status/1"
-RACK_SCHEMA = "esnode.rack_status/1"
 DISAGREEMENTS_MAX = 32
 """Limit per peer: after a partition, every node may disagree about every other."""
 
@@ -195,7 +194,7 @@ def cluster_steps(
 
     counts = tuple(sorted(Counter(row.status for row in rows).items()))
     document: ClusterStatus = {
-        "schema": SCHEMA,
+        "schema": CLUSTER_STATUS.schema,
         "generated_at": utc_text(snapshot.now_unix_seconds),
         "asked": {
             "id": snapshot.own.node_id.hex(),
@@ -310,7 +309,7 @@ def rack_steps(snapshot: ClusterSnapshot, rack: RackId) -> Steps[RackDetail | No
     warnings = find_warnings(rows, list(racks.values()), snapshot.faults, own=snapshot.own)
     names = {row.name for row in rack_nodes} | {rack}
     return {
-        "schema": RACK_SCHEMA,
+        "schema": RACK_STATUS.schema,
         "generated_at": utc_text(snapshot.now_unix_seconds),
         "rack": describe_rack(racks[rack]),
         "nodes": [

@@ -25,8 +25,8 @@ from esnode.insights.accounting.usage import (
 )
 from esnode.model.documents.forecast import BudgetEffect
 from esnode.model.documents.report import ReportFigures, ReportNode, ReportRow, UsageReport
+from esnode.model.routes.control import REPORT
 
-_SCHEMA = "esnode.report/1"
 _JOULES_PER_KILOWATT_HOUR = 3.6e6
 _ESTIMATED_RATIO = 0.005
 """A smaller estimated part, such as one counter reset, does not mark a row."""
@@ -134,7 +134,7 @@ def build_report(
 
     ordered = sorted(sums.values(), key=lambda entry: (-entry.usage.joules, entry.consumer))
     return {
-        "schema": _SCHEMA,
+        "schema": REPORT.schema,
         "by": query.by,
         "since": utc_text(query.hours.start * HOUR_SECONDS),
         "until": utc_text(min(now, query.hours.stop * HOUR_SECONDS)),

@@ -7,8 +7,7 @@ import msgspec
 from esnode.insights.aiops.model import Incident
 from esnode.insights.aiops.risk_tracker import Assessment
 from esnode.model.documents.aiops import AiopsResults, RiskRow
-
-SCHEMA = "esnode.aiops/1"
+from esnode.model.routes.node import AIOPS
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,7 +26,7 @@ def describe_reports(reports: Mapping[str, Report], unreachable: Mapping[str, st
     incidents.sort(key=lambda pair: -pair[1].timestamp_ms)
     gpus.sort(key=lambda pair: -(pair[1].risk_score or 0))
     return {
-        "schema": SCHEMA,
+        "schema": AIOPS.schema,
         "rca_events": [{"node": node, **incident.describe()} for node, incident in incidents],
         "risk_assessments": [{"node": node, **describe_risk(gpu)} for node, gpu in gpus],
         "warnings": [f"{node}: {text}" for node in nodes for text in reports[node].warnings],

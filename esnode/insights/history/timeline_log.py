@@ -19,7 +19,6 @@ import trio
 
 from cluster.identity.chains import NodeIdentity
 from esnode.base.clock import unix_seconds
-from esnode.base.documents import Document
 from esnode.base.json_lines import append_lines
 from esnode.base.thread_pools import thread_pool
 from esnode.federation.cluster_peers import ClusterPeers
@@ -33,7 +32,8 @@ from esnode.insights.history.timeline import (
     attributed,
     merge,
 )
-from esnode.model.documents.events import ClusterEvent
+from esnode.model.documents.events import ClusterEvent, ClusterEventList
+from esnode.model.routes.cluster import TIMELINE
 
 log = structlog.get_logger("esnode.history")
 
@@ -117,7 +117,7 @@ class TimelineLog:
         """Serve a peer's query."""
         return json_parts(await self.local(msgspec.json.decode(request, type=EventFilter)))
 
-    async def cluster(self, wanted: EventFilter) -> Document:
+    async def cluster(self, wanted: EventFilter) -> ClusterEventList:
         """Merge the timelines of all nodes, and name the nodes whose events are missing."""
         members = self._peers.members()
         if not (wanted.node or wanted.job):
@@ -133,6 +133,7 @@ class TimelineLog:
                 merge, {node: timeline.events for node, timeline in timelines.items()}
             )
         return {
+            "schema": TIMELINE.schema,
             "events": events,
             "nodes": sorted(timelines),
             "unreachable": unreachable,

@@ -73,10 +73,10 @@ from esnode.jobs.process.adapters import JobAllocation
 from esnode.model.documents.jobs import GpuModelSpeed, JobExplanation
 from esnode.model.job_states import Phase
 from esnode.model.readings.snapshot import Snapshot
+from esnode.model.routes.jobs import EXPLAIN_JOB
 
 _PREEMPTION_OFF = "control_preemption is off"
 PREEMPTIONS_KEPT = 200
-SCHEMA = "esnode.job_explained/1"
 
 
 class _Candidates(NamedTuple):
@@ -595,7 +595,12 @@ def explain_job(
     A running job is evaluated as if it were being scheduled now.
     """
     request = need
-    document: JobExplanation = {"schema": SCHEMA, "id": job.id, "terms": [], "filters": []}
+    document: JobExplanation = {
+        "schema": EXPLAIN_JOB.schema,
+        "id": job.id,
+        "terms": [],
+        "filters": [],
+    }
     if machine is None:
         return document | {
             "filters": [{"rule": "machine", "line": "the node has no telemetry yet"}]

@@ -138,7 +138,7 @@ LOCATE_JOB = Route(
     "GET /v1/control/jobs/locate", "esnode.job_locations/1", JobLocations, Role.JOB_USER
 )
 # The job's node authorizes and records a forwarded request.
-FORWARD = Route("POST /v1/control/jobs/forward", "", Relayed, Role.JOB_USER)
+FORWARD_REQUEST = Route("POST /v1/control/jobs/forward", "", Relayed, Role.JOB_USER)
 REGISTER_DEVICE = Route(
     "POST /orchestrator/register",
     "",

@@ -77,9 +77,14 @@ class Route(NamedTuple, Generic[_Document]):
         """`GET` or `POST`."""
         return self.name.partition(" ")[0]
 
+    @property
+    def path(self) -> str:
+        """The path, with its parameters in braces."""
+        return self.name.partition(" ")[2]
+
     def target(self, *segments: str, query: Query | None = None) -> str:
         """Return the path and query of a request. `segments` replace the path's parameters."""
-        path = re.sub(r"{\w+}", "{}", self.name.partition(" ")[2])
+        path = re.sub(r"{\w+}", "{}", self.path)
         path = path.format(*(quote(segment, safe=":", errors="replace") for segment in segments))
         values = {
             name: 1 if value is True else value

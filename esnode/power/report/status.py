@@ -51,8 +51,6 @@ if TYPE_CHECKING:
     from cluster.power.ledger.ledger import LedgerView
     from esnode.power.report.gossiped import ShadowRack
 
-SCHEMA = "esnode.power/1"
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeviceFact:

@@ -18,6 +18,7 @@ from cluster.power.limit_schedule import RackLimit, Window, current_window, last
 from esnode.model.documents.limits import LimitDocument, LimitInForce, LimitList, LimitPhase
 from esnode.model.documents.power import DomainStatus, SlotStatus
 from esnode.model.power_states import SlotState
+from esnode.model.routes.power import LIMITS
 
 OVER = ("ended", "cancelled")
 _NAMES_MAX = 4
@@ -26,7 +27,7 @@ _NAMES_MAX = 4
 def describe_limits(limits: Iterable[TemporaryLimit], now: float) -> LimitList:
     """Return the document of `GET /v1/power/limits`."""
     documents = [describe_limit(limit, now) for limit in limits]
-    return {"schema": "esnode.power_limits/1", "now_unix_seconds": now, "limits": documents}
+    return {"schema": LIMITS.schema, "now_unix_seconds": now, "limits": documents}
 
 
 def describe_limit(limit: TemporaryLimit, now: float) -> LimitDocument:

@@ -26,6 +26,7 @@ from esnode.model.documents.power_parts import Decommissioning, PendingChange
 from esnode.model.documents.verdict import VerdictWork
 from esnode.model.domain_draw import complete_watts, exceeded_bound
 from esnode.model.power_states import SlotState
+from esnode.model.routes.power import NODE_POWER
 from esnode.power.report.domain.enforcement import (
     domain_conditions,
     domain_meter,
@@ -61,7 +62,6 @@ from esnode.power.report.reported_compliance import (
 )
 from esnode.power.report.shadow import is_shadow, shadow_reason
 from esnode.power.report.status import (
-    SCHEMA,
     PowerStatus,
     describe_cap,
     describe_devices,
@@ -82,7 +82,7 @@ def describe_power(status: PowerStatus) -> NodePowerStatus:
         status.domain_configs, key=lambda domain_id: (is_circuit_domain(domain_id), domain_id)
     )
     return {
-        "schema": SCHEMA,
+        "schema": NODE_POWER.schema,
         "node": status.node,
         "rack": status.rack,
         "state": status.state,

@@ -26,6 +26,7 @@ from esnode.model.documents.power import DomainStatus
 from esnode.model.documents.rack_power import RackPowerStatus
 from esnode.model.domain_draw import complete_watts
 from esnode.model.feedback import feedback_source
+from esnode.model.routes.power import RACK_POWER
 from esnode.power.currents.gauges import metered_pdus
 from esnode.power.currents.mismatch import gossiped_mismatch
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotalTracker
@@ -36,8 +37,6 @@ from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, PowerStatus, RowFact
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.wiring.signed import NO_WIRING, SignedWiring
-
-SCHEMA = "esnode.power_rack/1"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +69,7 @@ def describe_remote_rack_power(
     )
     domains = [describe_domain(status, domain_id)] if nodes and domain_id in configs else []
     return {
-        "schema": SCHEMA,
+        "schema": RACK_POWER.schema,
         "rack": rack,
         "is_answered": bool(nodes),
         "rack_meter": to_builtins(status.rack_meter),

@@ -16,6 +16,7 @@ from esnode.model.documents.cluster import ClusterStatus
 from esnode.model.documents.power import NodePowerStatus
 from esnode.model.documents.rack_power import PowerDocument, RackPowerStatus
 from esnode.model.power_states import SlotState
+from esnode.model.routes.power import RACK_POWER
 from esnode.sdk.base.errors import InvalidRequest, parsing_response
 from esnode.sdk.base.progress import POLL_SECONDS
 from esnode.sdk.base.session import Session
@@ -204,7 +205,7 @@ def read_first_power(endpoint: "AgentEndpoint", nodes: "Iterable[InventoryNode]"
 def _without_domains(rack: str) -> RackPowerStatus:
     """Stand in for the document of a rack that is unknown, or does not answer."""
     return {
-        "schema": "esnode.power_rack/1",
+        "schema": RACK_POWER.schema,
         "rack": rack,
         "is_answered": False,
         "rack_meter": None,

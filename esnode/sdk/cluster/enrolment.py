@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from esnode.base.clock import unix_seconds
 from esnode.base.times import utc_text
 from esnode.model.documents.membership import JoinResult, RenewalResult
+from esnode.model.routes.cluster import JOIN, RENEW_CERTIFICATE
 from esnode.sdk.base.errors import InvalidRequest
 
 if TYPE_CHECKING:
@@ -80,7 +81,7 @@ def renew_stopped_node(folder: Path, token: "InviteToken") -> RenewalResult:
         random_bytes=secrets.token_bytes,
     )
     return {
-        "schema": "esnode.cluster_renew/1",
+        "schema": RENEW_CERTIFICATE.schema,
         "ends_at": utc_text(node.identity.window.end_unix_seconds),
         "node": {"id": str(node.identity.node_id), "name": node.identity.name},
         "admitted": False,
@@ -124,7 +125,7 @@ def joined_document(node: "NodeKeys") -> JoinResult:
     """Build the join response on behalf of a stopped agent."""
     identity = node.identity
     return {
-        "schema": "esnode.cluster_join/1",
+        "schema": JOIN.schema,
         "cluster": {"id": str(node.authority.cluster_id), "name": node.authority.name},
         "node": {"id": str(identity.node_id), "name": identity.name, "rack": identity.rack},
         "admitted": False,

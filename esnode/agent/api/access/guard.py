@@ -7,9 +7,17 @@ from typing import Any
 from esnode.agent.api.access.recorder import AccessRecorder
 from esnode.agent.api.access.requests import AUTHORIZED_AS, identified_caller, origin_of, outcome_of
 from esnode.agent.api.control_socket import is_member
-from esnode.agent.api.responses import error_response
-from esnode.agent.api.web import App, ASGIApp, Receive, Request, Response, Scope, Send
-from esnode.agent.api.web import Route as Handler
+from esnode.agent.api.web import (
+    App,
+    ASGIApp,
+    Handler,
+    Receive,
+    Request,
+    Response,
+    Scope,
+    Send,
+    error_response,
+)
 from esnode.base.beat import wake_agent
 from esnode.base.socket_access import GROUP
 from esnode.base.user_directory import UserLookupTimeout, name_of

@@ -32,9 +32,8 @@ from esnode.model.documents.status_rows import (
 from esnode.model.readings.host import ROOT_MOUNTPOINTS, MemoryReading
 from esnode.model.readings.sample import SourceStatus
 from esnode.model.readings.snapshot import GpuJob, GroupUse, InterfaceUsage, Snapshot
+from esnode.model.routes.node import STATUS
 from esnode.telemetry.metrics.host import swap_used_bytes
-
-SCHEMA = "esnode.status/1"
 
 NO_NODE_POWER = (
     "no node power meter is available, and the CPU load or GPU draw needed for an estimate is "
@@ -53,7 +52,7 @@ def describe(
 ) -> SnapshotStatus:
     """Return the document. `dropped_series` counts series over the limit, by metric family."""
     document: SnapshotStatus = {
-        "schema": SCHEMA,
+        "schema": STATUS.schema,
         "agent_version": __version__,
         "hostname": hostname,
         "tags": dict(snapshot.tags),

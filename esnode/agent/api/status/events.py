@@ -6,7 +6,6 @@ from esnode.model.documents.gpu_events import GpuEvent
 from esnode.telemetry.events.remedies import EventExplanation
 from esnode.telemetry.events.state import HardwareEvent, title_of
 
-SCHEMA = "esnode.events/1"
 XID_SCHEMA = "esnode.xid/1"
 
 

@@ -42,13 +42,8 @@ from esnode.model.documents.migrations import (
     ReplacementRow,
     ReservationRow,
 )
-from esnode.model.routes.jobs import QUEUE_SETTINGS
-
-MOVES_SCHEMA = "esnode.migrations/1"
-WHEREABOUTS_SCHEMA = "esnode.job_whereabouts/1"
-TRACE_SCHEMA = "esnode.job_trace/1"
-OPTIONS_SCHEMA = "esnode.migration_options/1"
-CLUSTER_JOBS_SCHEMA = "esnode.cluster_jobs/1"
+from esnode.model.routes.jobs import CLUSTER_JOBS, QUEUE_SETTINGS
+from esnode.model.routes.migration import JOB_TRACE, JOB_WHEREABOUTS, MIGRATION_OPTIONS
 
 
 def describe_migration(trip: OutboundMigration, name: str) -> MigrationRow:
@@ -133,7 +128,7 @@ def describe_options(
 ) -> MigrationOptions:
     """Describe the result of a placement search."""
     return {
-        "schema": OPTIONS_SCHEMA,
+        "schema": MIGRATION_OPTIONS.schema,
         "job": job,
         "why_not": why_not,
         "effect": effect,
@@ -171,7 +166,7 @@ def describe_whereabouts(
 ) -> JobWhereabouts:
     """Describe every node's record of a job."""
     return {
-        "schema": WHEREABOUTS_SCHEMA,
+        "schema": JOB_WHEREABOUTS.schema,
         "job": job.id,
         "name": job.name,
         "phase": str(job.phase),
@@ -200,7 +195,7 @@ def describe_cluster_jobs(found: ClusterJobs) -> ClusterJobList:
     names = {node_jobs.node.node_id: node_jobs.node.name for node_jobs in listing.nodes}
     listed = Counter(node_id for node_id, _ in listing.jobs)
     return {
-        "schema": CLUSTER_JOBS_SCHEMA,
+        "schema": CLUSTER_JOBS.schema,
         "jobs": [
             {"node": node_id.hex(), "node_name": names[node_id], **describe_listed(job)}
             for node_id, job in listing.jobs
@@ -227,7 +222,7 @@ def describe_standalone_jobs(
     jobs, more_count = lister.own_jobs(is_all=is_all, job_id=job_id)
     name = socket.gethostname().lower()
     return {
-        "schema": CLUSTER_JOBS_SCHEMA,
+        "schema": CLUSTER_JOBS.schema,
         "jobs": [
             {"node": None, "node_name": name, **describe_listed(job)}
             for _, job in merge_job_lists({name: jobs})
@@ -261,7 +256,7 @@ def describe_trace(job: Job, found: Trace) -> JobTrace:
     """Describe a job's last traceable location."""
     trace = found
     return {
-        "schema": TRACE_SCHEMA,
+        "schema": JOB_TRACE.schema,
         "job": job.id,
         "name": job.name,
         "node": trace.node or None,

@@ -28,10 +28,10 @@ from esnode.model.readings.gpu import GpuReading
 from esnode.model.readings.sample import UNREAD_STATES
 from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.model.readings.thermal_severity import thermal_level
+from esnode.model.routes.jobs import CLUSTER_GPUS
 from esnode.telemetry.gpu_problems import faulty_gpus
 
 GPU_LIST_RPC = "gpu-list/1"
-_SCHEMA = "esnode.cluster_gpus/1"
 _UNREAD = "its GPU driver does not work or is still starting; run `esnode diagnostics` on that node"
 
 
@@ -88,7 +88,7 @@ class GpuLister:
         lost = [row["node_name"] for row in unlisted if row["state"] == GpuUse.DOWN]
         unread = [row["node_name"] for row in unlisted if row["state"] != GpuUse.DOWN]
         return {
-            "schema": _SCHEMA,
+            "schema": CLUSTER_GPUS.schema,
             "gpus": [row for row in rows if row["uuid"]],
             "unreachable": unreachable | dict.fromkeys(unread, _UNREAD),
             "unidentified": dict(Counter(lost)),

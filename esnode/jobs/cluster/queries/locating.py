@@ -18,10 +18,10 @@ from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.jobs.model.job import Job
 from esnode.model.documents.jobs import JobLocation, JobLocations
 from esnode.model.job_states import Phase
+from esnode.model.routes.jobs import LOCATE_JOB
 
 LOCATE = "job-locate"
 """The RPC kind. The request is the search text, the response a JSON list of `JobRecord`."""
-SCHEMA = "esnode.job_locations/1"
 MATCHES_MAX = 50
 
 
@@ -89,7 +89,7 @@ async def locate(
     )
     matches += [(peer, record) for peer, records in replies for record in records[:MATCHES_MAX]]
     return {
-        "schema": SCHEMA,
+        "schema": LOCATE_JOB.schema,
         "names": {
             record.from_node: peers.name_of(NodeId.parse(record.from_node))
             for _, record in matches

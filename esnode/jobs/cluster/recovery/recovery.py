@@ -45,10 +45,10 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.spec import JobSpec
 from esnode.model.documents.migrations import JobRecoveryPlan, RecoveryJob, RecoveryMember
 from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.routes.migration import RECOVERY_PLAN
 
 BACKUPS_RPC = "job-backups"
 """The RPC kind. The request is a JSON `_Query`, and the response a list of `HeldBackup`."""
-SCHEMA = "esnode.recovery_plan/1"
 _EPOCHS_AHEAD = 1000
 """Added to the highest known epoch, in case dead nodes migrated the job further."""
 
@@ -326,7 +326,7 @@ class RecoveryPlanner:
         # Reclaims are signed in this order, and the stopped jobs can wait.
         plans.sort(key=lambda plan: bool(plan and plan.backup.stopped_state))
         return {
-            "schema": SCHEMA,
+            "schema": RECOVERY_PLAN.schema,
             "node": local_node.node_id.hex(),
             "members": [_describe_member(peer, errors) for peer in (local_node, *roster)],
             "names": {

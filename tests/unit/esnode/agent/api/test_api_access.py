@@ -23,7 +23,7 @@ from esnode.agent.node import Node
 from esnode.base import socket_access as _socket_access
 from esnode.config import Config
 from esnode.federation.events import ClusterEvents
-from esnode.model.routes.route import Interface
+from esnode.model.routes.route import Interface, Role, Route
 from esnode.model.routes.table import ROUTES, is_readable_by_peers, match_forwarded
 
 
@@ -182,7 +182,7 @@ async def test_one_users_connections_do_not_evict_another_users(tmp_path):
     uids = iter([0, *[1000] * 10])
     app = App()
 
-    @app.get("/")
+    @app.serve(Route("GET /", "", str, Role.READER))
     async def index(request):
         return Response()
 

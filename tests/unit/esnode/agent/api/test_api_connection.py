@@ -12,6 +12,7 @@ from esnode.agent.api.auth import AuthMiddleware, AuthPolicy
 from esnode.agent.api.request_body import json_body
 from esnode.agent.api.server import Server
 from esnode.agent.api.web import App, Request, Response, event_stream
+from esnode.model.routes.route import Role, Route
 from tests.support.fakes.http_servers import RESET, all_of, serving, wait_for_no_connections
 
 STREAM = b"GET /stream HTTP/1.1\r\nHost: x\r\n"
@@ -33,15 +34,15 @@ async def once() -> AsyncGenerator[bytes, None]:
 def server_of(patience_seconds: float = 75.0) -> Server:
     app = App()
 
-    @app.get("/stream")
+    @app.serve(Route("GET /stream", "", str, Role.READER))
     async def stream(request: Request) -> Response:
         return event_stream(beat())
 
-    @app.get("/quiet")
+    @app.serve(Route("GET /quiet", "", str, Role.READER))
     async def quiet(request: Request) -> Response:
         return event_stream(once())
 
-    @app.post("/order")
+    @app.serve(Route("POST /order", "", str, Role.READER))
     async def order(request: Request) -> Response:
         return Response(str(await json_body(request)))
 
@@ -126,7 +127,7 @@ async def test_a_client_that_half_closes_gets_its_response_in_http_1(header):
 async def test_a_post_completes_after_its_client_disconnects():
     app, disconnected, applied = App(), trio.Event(), trio.Event()
 
-    @app.post("/order")
+    @app.serve(Route("POST /order", "", str, Role.READER))
     async def order(request):
         await disconnected.wait()
         await trio.sleep(0.05)
@@ -150,7 +151,7 @@ async def test_no_spelling_of_a_path_bypasses_the_token(path):
     app = App()
     app.add_middleware(AuthMiddleware, policy=AuthPolicy(token="secret"))
 
-    @app.get("/v1/jobs/{job}")
+    @app.serve(Route("GET /v1/jobs/{job}", "", str, Role.READER))
     async def job(request):
         return Response()
 

@@ -8,6 +8,7 @@ import httpx
 from esnode.agent.api.jobs import add_job_views
 from esnode.agent.api.request_body import BadRequest, json_body
 from esnode.agent.api.web import App, Request, Response
+from esnode.model.routes.route import Role, Route
 
 
 def client_of(app: App) -> httpx.AsyncClient:
@@ -28,7 +29,7 @@ async def test_readiness_check_for_a_job_on_another_node_reports_no_job() -> Non
 async def test_duplicate_json_key_is_rejected() -> None:
     app = App()
 
-    @app.post("/order")
+    @app.serve(Route("POST /order", "", str, Role.READER))
     async def order(request: Request) -> Response:
         return Response(str(await json_body(request)))
 

@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from esnode.agent.api.node import INDEX, make_app
+from esnode.agent.api.node import INDEX_TEXT, make_app
 from esnode.agent.api.snapshot_cache import SnapshotCache
 from esnode.model.readings.sample import SourceStatus
 from tests.support.builders.boards import board_with, post, snapshot_of, standalone_cluster_parts
@@ -53,7 +53,7 @@ async def test_the_index_lists_the_routes() -> None:
     async with client_of(board_with(1)) as client:
         response = await client.get("/")
 
-    assert response.text == INDEX
+    assert response.text == INDEX_TEXT
     for route in ("/metrics", "/status", "/events", "/healthz", "/readyz"):
         assert route in response.text
 

@@ -11,10 +11,11 @@ from cluster.power.ledger.commands import RetireCommand
 from cluster.power.ledger.state import NO_VERSION
 from cluster.power.rows import PendingTransfer
 from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
+from esnode.model.routes.power import NODE_POWER
 from esnode.power.measure.settling import ObservedSettleTime
 from esnode.power.report.domain.members import slots_of
 from esnode.power.report.draw import domain_draw
-from esnode.power.report.status import SCHEMA, PowerStatus, RowFact
+from esnode.power.report.status import PowerStatus, RowFact
 from tests.support.builders.rack_documents import (
     CONFIG,
     FOUNDED,
@@ -37,7 +38,7 @@ from tests.support.builders.rack_documents import (
 def test_node_section_reports_whole_node_watts() -> None:
     described = document()
 
-    assert described["schema"] == SCHEMA
+    assert described["schema"] == NODE_POWER.schema
     assert described["cap"] == {
         "floor_watts": 1000,
         "lowest_watts": 950,
