@@ -18,6 +18,7 @@ import structlog
 import trio
 
 from cluster.base.durable import StorageError
+from cluster.migration.queue_rules import UserLimits
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
 from esnode.base.user_directory import UserLookupTimeout, UserNames, run_user_lookup
@@ -59,7 +60,7 @@ from esnode.jobs.model.user_limits import (
     why_priority_refused,
     with_limited_defaults,
 )
-from esnode.jobs.placement.decisions import PreemptionRequest, ScheduledStart
+from esnode.jobs.placement.decisions import PreemptionRequest, QueueStanding, ScheduledStart
 from esnode.jobs.placement.machine import user_of
 from esnode.jobs.process.adapters import Adapter, JobAllocation
 from esnode.jobs.process.terminal import DISCONNECTED, TerminalContacts
@@ -192,6 +193,14 @@ class WorkloadManager:
         now = self.deps.unix_clock()
         return self.deps.scheduler.explain(job, self.job_table, self.snapshot, now)
 
+    def standing_of(self, job: Job) -> QueueStanding | None:
+        """Return a waiting job's place in the cluster's queue."""
+        return self.deps.scheduler.standing_of(job, self.job_table, self.snapshot, self.unix_now())
+
+    def limits_of(self, owner: Owner) -> UserLimits:
+        """Return what the operator allows a user."""
+        return self.deps.cluster.queue_rules().limits_of(user_of(owner))
+
     async def why_not_ready(self, view: JobView) -> str:
         """Return why a job is not ready; empty if it is. Only a server must do more than run."""
         return await self.deps.health.why_not_ready(view)
@@ -202,7 +211,7 @@ class WorkloadManager:
 
     async def wait_for_backup(self, job: Job) -> None:
         """Wait until a peer holds the job's spec, or the first attempt to find one has failed."""
-        await self.deps.wait_for_backup(job)
+        await self.deps.cluster.wait_for_backup(job)
 
     async def run(self) -> None:
         """Manage jobs until cancelled; running jobs outlive the call."""
@@ -345,7 +354,7 @@ class WorkloadManager:
         use = meter.use_of(job)
         is_settling = job.is_live and job.id in self.job_table.settling
         awaited = _SETTLING if is_settling else runner and runner.waiting_for
-        backup_node, unprotected_reason = self.deps.backup_of(job)
+        backup_node, unprotected_reason = self.deps.cluster.backup_of(job)
         pace = self.inventory.paces.get((OWN, job.id)) if job.is_live else None
         return JobView(
             training=pace.training if pace else None,
@@ -357,7 +366,7 @@ class WorkloadManager:
             error=(runner.error if runner else "") or self._gpu_problem(job),
             waits=(awaited,) if awaited else self._waits_of(job),
             is_settling=is_settling,
-            standing=self.deps.queue_standing(job) if job.phase is Phase.QUEUED else None,
+            standing=self.standing_of(job) if job.phase is Phase.QUEUED else None,
             power_watts=None if is_settling else meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
             run_tokens=use.tokens,
@@ -392,7 +401,7 @@ class WorkloadManager:
         """Return why a job waits: first in the whole cluster, then on this node."""
         local = self.waits.get(job.id, ())
         is_waiting = local and job.phase is Phase.QUEUED
-        summary = self.deps.cluster_wait_reason(job, local[0]) if is_waiting else ""
+        summary = self.deps.cluster.wait_reason(job, local[0]) if is_waiting else ""
         return (summary, *local) if summary else local
 
     def folder_of(self, job_id: JobId) -> Path:
@@ -411,7 +420,7 @@ class WorkloadManager:
         """Persist and queue a job; idempotent per job id. Raises `JobRefused`."""
         now = self.deps.unix_clock()
         job_id = job_id or make_job_id(now, self.deps.rng)
-        limits = self.deps.limits_of(owner)
+        limits = self.limits_of(owner)
         spec = with_limited_defaults(spec, limits)
         known = self.job_table.get(job_id)
         if known is not None:
@@ -423,7 +432,9 @@ class WorkloadManager:
         await self._check_predecessors(predecessors_of(spec))
         needs_own_checkpoint = caller_process(dict(spec.environment)).needs_own_checkpoint
         directory = checkpoint_directory(spec) if needs_own_checkpoint else ""
-        peers_job = await self.deps.peers_job_with_checkpoint(spec, owner) if directory else ""
+        peers_job = (
+            await self.deps.cluster.peers_job_with_checkpoint(spec, owner) if directory else ""
+        )
         submitted = Submitted(
             job=job_id,
             epoch=1,
@@ -482,7 +493,7 @@ class WorkloadManager:
                 f"job not submitted: the HTTP API needs job IDs in `after` and `after_any`, not "
                 f"{name[:63]!r}. `esnode job submit` and the Python library also take names."
             )
-        if job_ids and (unknown := await self.deps.first_unknown_job(job_ids)):
+        if job_ids and (unknown := await self.deps.cluster.first_unknown_job(job_ids)):
             raise JobRefused(
                 f"job not submitted: it would wait for job {unknown}, which no reachable node "
                 "knows. See `esnode jobs --all`."
@@ -649,7 +660,7 @@ class WorkloadManager:
             name = f"Job {job.name} ({job.id})"
             raise JobRefused(f"{name} is {job.phase}. Only a queued job's priority can change.")
         self.check_not_moving(job)
-        limits = self.deps.limits_of(job.owner)
+        limits = self.limits_of(job.owner)
         if reason := why_priority_refused(priority, user_of(job.owner), limits):
             raise JobRefused(reason)
         return Reprioritized(
@@ -659,7 +670,7 @@ class WorkloadManager:
     def check_not_moving(self, job: Job) -> None:
         """Refuse a change to a spec that another node may already have."""
         is_arriving = job.from_node and not job.is_settled
-        if is_arriving or self.deps.is_migrating(job):
+        if is_arriving or self.deps.cluster.is_migrating(job.id):
             raise JobRefused(
                 f"Job {job.name} ({job.id}) is moving between nodes. Try again in a moment."
             )
@@ -831,7 +842,7 @@ class WorkloadManager:
                 unix_clock=deps.unix_clock,
                 read_boot_id=deps.read_boot_id,
                 drain=deps.drain,
-                lay_out=deps.lay_out,
+                lay_out=deps.cluster.restore_checkpoint,
                 use_of=deps.meter.use_of,
                 why_left_on_gpus=deps.why_left_on_gpus,
                 other_work_on_gpus=deps.other_work_on_gpus,
@@ -851,7 +862,7 @@ class WorkloadManager:
         """Let the next job start while this one's result is settled."""
         self.job_table.settling.add(job.id)
         self._mark_free(job.gpus)
-        self.deps.capacity_changed()
+        self.deps.cluster.note_freed_capacity()
         self.wake()
 
     def _mark_free(self, gpus: tuple[str, ...]) -> None:

@@ -27,7 +27,7 @@ async def change_time_limit(
 ) -> None:
     """Set or extend a limit; persisted when this returns. 0 sets none. Raises `JobRefused`."""
     await work.check_usable()
-    waiting = await work.deps.peer_groups() if work.find(job_id).is_live else ()
+    waiting = await work.deps.cluster.fetch_peer_groups() if work.find(job_id).is_live else ()
     # Otherwise a pass could backfill the job by its old limit, and start it with the new one.
     async with work.scheduling:
         job = work.find(job_id)
@@ -59,13 +59,15 @@ def _check_extension(
     seconds = spec.time_limit_seconds
     if seconds > LIMIT_SECONDS_MAX:
         raise JobRefused("That limit is more than ten years; write `unlimited` instead.")
-    if reason := why_time_refused(seconds, user_of(job.owner), work.deps.limits_of(job.owner)):
+    if reason := why_time_refused(seconds, user_of(job.owner), work.limits_of(job.owner)):
         raise JobRefused(reason)
     if job.phase is Phase.QUEUED:
         # Such a job has left the order, and may have been given held GPUs.
-        if job.from_node and spec.gpu_count and work.deps.queue_standing(job) is None:
+        if job.from_node and spec.gpu_count and work.standing_of(job) is None:
             raise JobRefused(f"Job {job.name} is about to start. Try again in a moment.")
-    elif passed := work.deps.first_passed(job, waiting):
+    elif passed := work.deps.scheduler.first_passed_by(
+        job, waiting, work.job_table, work.snapshot, work.unix_now()
+    ):
         needed_at, holder = passed
         longest = work.used_seconds(job) + needed_at - work.unix_now() - stopping_seconds(spec)
         if not 0 < seconds <= longest:

@@ -370,7 +370,11 @@ def _is_at_the_queues_disposal(server: Server, jobs: dict[str, _Submission]) -> 
     work = server.agent.work
     scheduler = work.deps.scheduler
     assert isinstance(scheduler, LocalScheduler)
-    if work.snapshot is None or not scheduler.queue.is_open() or server.hardware.background_ratio:
+    if (
+        work.snapshot is None
+        or not scheduler.queue.cluster.starts_jobs()
+        or server.hardware.background_ratio
+    ):
         return False
     gpus = scheduler.machine(work.job_table, work.snapshot, work.unix_now()).gpus
     is_usable = [

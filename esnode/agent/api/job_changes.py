@@ -97,7 +97,7 @@ async def change_many(
 async def _are_stops_confirmed(workloads: WorkloadManager, job_ids: list[JobId]) -> bool:
     with trio.move_on_after(_CONFIRM_SECONDS):
         for job in filter(None, map(workloads.job_table.get, job_ids)):
-            if not await workloads.deps.confirm_stop(job):
+            if not await workloads.deps.cluster.confirm_stop(job):
                 return False
         return True
     return False

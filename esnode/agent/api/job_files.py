@@ -43,7 +43,7 @@ class JobFiles:
         self._check_ended(job_id)
         # Files that arrived with the job and are still staged would otherwise appear afterwards.
         with contextlib.suppress(AdapterFailed):
-            await self._workloads.deps.lay_out(self._workloads.find(job_id))
+            await self._workloads.deps.cluster.restore_checkpoint(self._workloads.find(job_id))
         with trio.move_on_after(WAIT_SECONDS):
             await trio.to_thread.run_sync(
                 self._delete, job_id, abandon_on_cancel=True, limiter=self._limiter

@@ -134,7 +134,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         files_warning = await keeper.submission_warning(spec)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(workloads.wait_for_backup, job)
-            nursery.start_soon(workloads.deps.wait_for_queue)
+            nursery.start_soon(workloads.deps.cluster.wait_until_informed)
         document = describe_job(workloads.view(job.id))
         document["conflicts"] = []
         document["files_warning"] = files_warning
@@ -163,7 +163,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         await workloads.stop(job.id, purpose, by=by, reason=reason)
         set_job_subject(request, job, f"purpose: {purpose}")
         document = describe_job(workloads.view(job.id))
-        if not await workloads.deps.confirm_stop(job):
+        if not await workloads.deps.cluster.confirm_stop(job):
             document["stop_warning"] = _job_changes.STOP_UNCONFIRMED
         return document
 

@@ -119,7 +119,6 @@ def add_migration_views(
 
     @app.serve(CLUSTER_GPUS)
     async def cluster_gpus(request: Request) -> ClusterGpus:
-        assert migration_service.gpus is not None
         return await migration_service.gpus.list_gpus(_rack_of(request))
 
 
@@ -235,7 +234,6 @@ def add_migration_controls(
         nodes = [
             _node_of(text) for text in request.query_params.get("nodes", "").split(",") if text
         ]
-        assert migration_service.recovery is not None
         try:
             return await migration_service.recovery.plan(nodes)
         except PeerRequestFailed as failed:

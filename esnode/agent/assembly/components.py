@@ -129,7 +129,6 @@ class Components:
             self.state_folder,
             self.power,
             self.executor,
-            self.thermal_monitor,
             self._emit_job_event,
             risk_scores=self._risk_scores,
             is_own_limit_binding=self._is_own_limit_binding,
@@ -159,7 +158,6 @@ class Components:
             self._emit_migration_event,
             self.condition_monitor,
         )
-        self.work.deps.capacity_changed = partial(self.migration.handle_job_event, "released")
 
     def _build_insights_and_policies(self, config: Config) -> None:
         self.insights = Insights(

@@ -46,6 +46,7 @@ from esnode.jobs.cluster.recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
 from esnode.jobs.cluster.recovery.recovery import BACKUPS_RPC, RecoveryPlanner
 from esnode.jobs.cluster.recovery.stranded import STRANDED_RPC, answer_stranded
 from esnode.jobs.cluster.service import MigrationService, why_closed
+from esnode.jobs.cluster.side import InCluster
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.admission import JobAdmission, LocalAccounts
 from esnode.jobs.migration.checkpoint_receiver import CheckpointReceiver
@@ -62,9 +63,7 @@ from esnode.jobs.migration.ownership import JournalOwnership
 from esnode.jobs.migration.preflight import PREFLIGHT_RPC, PreflightServer
 from esnode.jobs.migration.replacement import READINESS_RPC, Replacer
 from esnode.jobs.model.ids import JobId
-from esnode.jobs.placement.cluster_hooks import ClusterHooks
 from esnode.jobs.placement.local_scheduler import LocalScheduler
-from esnode.jobs.placement.machine import user_of
 from esnode.power.node.controller import PowerController
 from esnode.power.node.job_moves import JobMoves
 
@@ -240,52 +239,23 @@ def make_migration_service(
         handover=QueueHandover(
             scheduler=scheduler, rooms=rooms, condition=monitor.poll, audit=authorizer.ask
         ),
-        _free_gpus=free_gpus,
+        free_gpus=free_gpus,
     )
-    _connect_queue(migration, exchange, peers)
+    if config.jobs_to_peers:
+        exchange.on_new_plan = scheduler.follow_plan
     checkpoint_users = CheckpointUsers(work, peers)
     cluster.rpc_handlers[CHECKPOINT_USER_RPC] = checkpoint_users.answer
-    hooks = ClusterHooks(
-        first_unknown_job=predecessors.first_unknown,
-        peers_job_with_checkpoint=checkpoint_users.find_on_peers,
-        excluded_gpus=partial(excluded_gpus, monitor),
-        why_held_back=migration.why_held_back,
-        speed_elsewhere=scheduler.pace_elsewhere,
-        wait_reason=scheduler.wait_reason,
-        restore_checkpoint=checkpoint_receiver.lay_out,
-        wait_for_backup=backups.wait,
-        confirm_stop=backups.confirm_stop,
-        backup_of=backups.status,
-        peer_groups=exchange.fetch_groups,
-        wait_for_queue=exchange.wait_until_informed,
-        limits_of=lambda owner: peers.operator_commands().queue.limits_of(user_of(owner)),
-        is_migrating=lambda job: job.id in outbound.migrations,
+    work.deps.cluster = local_scheduler.queue.cluster = InCluster(
+        service=migration,
+        checkpoint_users=checkpoint_users,
+        find_excluded_gpus=partial(excluded_gpus, monitor),
     )
-    local_scheduler.attach(hooks)
-    work.deps.attach(hooks)
     cluster.rpc_handlers |= _rpc_handlers(inbound, ownership, replacer, blocked_jobs, listing)
     cluster.rpc_handlers |= {CHECKPOINT_RPC: checkpoint_server.answer, GPU_LIST_RPC: gpus.answer}
     cluster.rpc_handlers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
         scheduler, requester, body, migration.plan_scheduler_drain
     )
     return migration
-
-
-def _connect_queue(
-    migration: MigrationService, exchange: QueueExchange, peers: ClusterPeers
-) -> None:
-    """Give the local scheduler's queue its view of the cluster."""
-    work = exchange.work
-    queue = exchange.scheduler.queue
-    queue.rules = lambda: peers.operator_commands().queue
-    queue.is_open = lambda: work.gate.is_open and not (work.error or why_closed(peers))
-    queue.is_informed = exchange.is_informed
-    queue.is_moving = lambda job: job in migration.outbound.migrations
-    queue.on_change = exchange.wake
-    if migration.is_sending:
-        queue.has_able_node = migration.scheduler.has_able_node
-        queue.may_leave = migration.scheduler.may_claim_elsewhere
-        exchange.on_new_plan = migration.scheduler.follow_plan
 
 
 def _scheduler_drain(monitor: ConditionMonitor) -> str | None:

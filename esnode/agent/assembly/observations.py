@@ -65,7 +65,7 @@ def node_conditions(
     yield from gpu_conditions(
         snapshot,
         components.thermal_monitor.decisions,
-        components.migration.scheduler.local_scheduler.refusals(),
+        components.work.deps.cluster.excluded_gpus(),
     )
     is_budget_observed = (
         components.current_config().power_control == "observe"
@@ -84,7 +84,7 @@ def unusable_gpus(components: Components) -> dict[str, str]:
     snapshot = components.work.snapshot
     gpus = snapshot.gpus if snapshot else ()
     down = {gpu.uuid: f"it does not answer: {gpu.reason}" for gpu in gpus if gpu.is_up is False}
-    return {**down, **components.migration.scheduler.local_scheduler.refusals()}
+    return {**down, **components.work.deps.cluster.excluded_gpus()}
 
 
 def observe_power(components: Components, snapshot: Snapshot) -> None:

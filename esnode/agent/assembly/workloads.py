@@ -47,7 +47,6 @@ def make_workloads(
     state_folder: Path,
     power: PowerController,
     executor: ActionExecutor,
-    heat: ThermalMonitor,
     notify: Callable[[str, Job, str], None],
     *,
     risk_scores: Callable[[], Mapping[str, int]] = dict,
@@ -66,7 +65,6 @@ def make_workloads(
         boot_id=power.read_boot_id,
         why_no_preemption=partial(executor.why_cannot_act, "preemption"),
         is_preemption_off=config.control_preemption == "off",
-        refusals=heat.excluded_gpus,
         risk_scores=risk_scores,
         user_name=lambda user: workloads.user_names.get(user),
         snapshot_age_seconds=lambda snapshot: monotonic_seconds() - snapshot.taken_at_seconds,
@@ -92,12 +90,6 @@ def make_workloads(
         why_no_memory_limit=lambda: local.groups.why_no_memory_limit,
         notify=notify,
         has_webhook=bool(config.alert_webhook_url),
-        first_passed=lambda job, peer_groups: local_scheduler.first_passed_by(
-            job, peer_groups, workloads.job_table, workloads.snapshot, workloads.unix_now()
-        ),
-        queue_standing=lambda job: local_scheduler.standing_of(
-            job, workloads.job_table, workloads.snapshot, workloads.unix_now()
-        ),
         power_shortfall=partial(power_shortfall, power),
         describe_own_limit=describe_own_limit,
         is_own_limit_binding=is_own_limit_binding,

@@ -7,14 +7,14 @@ that recorded it) in `seen_by`.
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import Annotated
+from typing import Annotated, cast
 
 import msgspec
 
 from cluster.base.members import SILENT_STATES
-from esnode.base.documents import Document
 from esnode.federation.events import CLEAN_STOP_SECONDS
 from esnode.jobs.model.references import refers_to
+from esnode.model.documents.events import ClusterEvent
 from esnode.model.uncoded_text import decode_event
 
 EVENTS_MAX = 2000
@@ -88,7 +88,7 @@ def attributed(event: Event, reporter: str) -> Event:
     return msgspec.structs.replace(event, node=reporter)
 
 
-def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
+def merge(timelines: Mapping[str, Sequence[Event]]) -> list[ClusterEvent]:
     """Order events by time. A change that several nodes saw appears once, with `seen_by`."""
     reports = [
         (attributed(_with_code(event), node), node)
@@ -134,10 +134,11 @@ def _with_code(event: Event) -> Event:
     return msgspec.structs.replace(event, code=code.value, rack_change=rack_change)
 
 
-def _describe(event: Event, seen_by: Sequence[str]) -> Document:
+def _describe(event: Event, seen_by: Sequence[str]) -> ClusterEvent:
     is_rack_wide = event.kind == "power" and len(seen_by) > 1
     node = None if is_rack_wide else event.node
-    return msgspec.structs.asdict(event) | {"node": node, "seen_by": sorted(seen_by)}
+    described = msgspec.structs.asdict(event) | {"node": node, "seen_by": sorted(seen_by)}
+    return cast("ClusterEvent", described)
 
 
 def _follows_clean_stop(event: Event, stopped_at: dict[str, float]) -> bool:

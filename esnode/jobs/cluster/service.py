@@ -93,6 +93,13 @@ class MigrationService:
     replacer: Replacer
     staying: BlockedJobs
     listing: JobLister
+    backups: BackupSender
+    recovery: RecoveryPlanner
+    gpus: GpuLister
+    free_gpus: FreeGpus
+    exchange: QueueExchange
+    predecessors: PredecessorWatch
+    handover: QueueHandover
     peers: MigrationPeers
     is_sending: bool
     """Whether queued jobs are automatically scheduled on other nodes."""
@@ -102,13 +109,6 @@ class MigrationService:
     """Previews what a drain would do with Slurm's or Kubernetes' jobs."""
     scheduler_migrations: Callable[[], list[SchedulerMigration]] | None = None
     """Describes the migrations of Slurm's or Kubernetes' jobs."""
-    backups: BackupSender | None = None
-    recovery: RecoveryPlanner | None = None
-    gpus: GpuLister | None = None
-    exchange: QueueExchange | None = None
-    predecessors: PredecessorWatch | None = None
-    handover: QueueHandover | None = None
-    _free_gpus: FreeGpus | None = None
 
     def attach_scheduler(
         self,
@@ -131,44 +131,36 @@ class MigrationService:
             nursery.start_soon(self.ownership.run)
             nursery.start_soon(self.evacuator.run)
             nursery.start_soon(self.inbound.run)
-            if self.backups is not None:
-                nursery.start_soon(self.backups.run)
-            if self.recovery is not None:
-                nursery.start_soon(self.recovery.store.run)
-            if self.exchange is not None:
-                nursery.start_soon(self.exchange.run)
-            if self.predecessors is not None:
-                nursery.start_soon(self.predecessors.run)
-            if self.handover is not None:
-                nursery.start_soon(self.handover.run)
+            nursery.start_soon(self.backups.run)
+            nursery.start_soon(self.recovery.store.run)
+            nursery.start_soon(self.exchange.run)
+            nursery.start_soon(self.predecessors.run)
+            nursery.start_soon(self.handover.run)
             if self.is_sending:
                 nursery.start_soon(self.scheduler.run)
 
     def handle_job_event(self, kind: str) -> None:
         """Handle a local job event."""
         self.outbound.wake()
-        if self.backups is not None:
-            self.backups.wake()
-        if self.exchange is not None:
-            self.exchange.wake()
-        if self.predecessors is not None:
-            self.predecessors.wake()
+        self.backups.wake()
+        self.exchange.wake()
+        self.predecessors.wake()
         if kind == "submitted" and self.is_sending:
             self.scheduler.wake()
 
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return jobs that must not start locally now, with reasons."""
         searching = self.scheduler.why_held_back() if self.is_sending else {}
-        without_backup = {} if self.backups is None else self.backups.why_waiting()
+        without_backup = self.backups.why_waiting()
         migrating = self.outbound.why_held_back()
         reasons = {  # a later reason overrides an earlier one
-            **({} if self.exchange is None else self.exchange.why_held_back()),
+            **self.exchange.why_held_back(),
             **self.ownership.why_waiting(),
             **self.outbound.copies.why_waiting(),
             **without_backup,
             **searching,
             **waiting_for_folders(self.outbound.work.job_table),
-            **({} if self.predecessors is None else self.predecessors.why_waiting()),
+            **self.predecessors.why_waiting(),
             **migrating,
         }
         closed = why_closed(self.peers)
@@ -183,8 +175,7 @@ class MigrationService:
 
     def conditions(self) -> Iterator[Condition]:
         """Yield the progress of a drain and of migrations, and whether users are refused."""
-        if self._free_gpus:
-            yield from self._free_gpus.conditions()
+        yield from self.free_gpus.conditions()
         if reason := drain_reason_of(self.peers):
             if (
                 self.outbound.work.job_table.held(*OWNED_PHASES, Phase.HANDED)

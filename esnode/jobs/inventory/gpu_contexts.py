@@ -80,13 +80,3 @@ def _describe_work(sharer_pids: Collection[int], gpu: str, reading: GpuReading) 
         if _MPS_SERVER not in name and process.pid not in sharer_pids:
             return f"{name} (pid {process.pid}) still uses {gpu}"
     return ""
-
-
-async def no_other_work(gpus: Collection[str], sharer_pids: Collection[int]) -> str:
-    """Report no process; used when there is no GPU driver."""
-    return ""
-
-
-async def none_left(gpus: Collection[str], pids: Collection[int]) -> str:
-    """Report no leftover contexts; used when there is no GPU driver."""
-    return ""

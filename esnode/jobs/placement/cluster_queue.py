@@ -8,7 +8,7 @@ gives it, its group is *passed over* on that node for a while, so that the GPUs 
 """
 
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
 from functools import partial
 from typing import NamedTuple
@@ -23,6 +23,7 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.at_most_gate import AtMostGate
+from esnode.jobs.placement.cluster_side import ClusterSide, Standalone
 from esnode.jobs.placement.decisions import QueueStanding
 from esnode.jobs.placement.leaving import LeavingClaim
 from esnode.jobs.placement.machine import NodeName, user_of
@@ -90,24 +91,9 @@ class _Claim(NamedTuple):
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class ClusterQueue:
-    """`update` renews this node's report and the plan; the other methods read them.
+    """`update` renews this node's report and the plan; the other methods read them."""
 
-    The defaults describe a node outside a cluster.
-    """
-
-    rules: Callable[[], QueueRules] = QueueRules
-    is_open: Callable[[], bool] = lambda: True
-    """Whether this node starts jobs."""
-    may_leave: Callable[[Job], bool] = lambda job: False
-    """Whether a queued job can be sent to another node."""
-    has_able_node: Callable[[JobId], bool | None] = lambda job: None
-    """Whether any node could run a queued job if it were idle; None if no search has asked."""
-    is_moving: Callable[[JobId], bool] = lambda job: True
-    """Whether a job of this node has a migration in progress."""
-    is_informed: Callable[[], bool] = lambda: True
-    """False while the peers' first reports are on their way."""
-    on_change: Callable[[], None] = lambda: None
-    """Called when `report` or `plan` has changed."""
+    cluster: ClusterSide = field(default_factory=Standalone)
     peers: Mapping[str, PeerQueue] = field(default_factory=dict)
     """By node ID."""
     held_for_peers: tuple[Hold, ...] = ()
@@ -147,7 +133,7 @@ class ClusterQueue:
         if claims != self.leaving:
             self.leaving = claims
             self._grouped_for = ()
-            self.on_change()
+            self.cluster.note_queue_change()
 
     def expect_handover(self, job_id: JobId, job_table: JobTable, now: float) -> None:
         """Let a drained peer's job into this node's queue without free capacity."""
@@ -186,7 +172,7 @@ class ClusterQueue:
         """`reserved` are the jobs for which this node keeps capacity, inbound or already queued."""
         node = replace(node, id=node.id or _STANDALONE)
         self.own_id = node.id
-        rules = self.rules()
+        rules = self.cluster.queue_rules()
         # With a turn, a job in a hung folder would keep GPUs from the jobs behind it.
         left_out = frozenset(job.id for job in reserved).union(waiting_for_folders(job_table))
         peer_reports = (peer.report for peer in self.peers.values())
@@ -198,7 +184,7 @@ class ClusterQueue:
         staying = (job for job in job_table.occupying() if job.id not in self.leaving)
         placed = {job.id: job for job in (*reserved, *staying)}
         report = msgspec.structs.replace(
-            describe_capacity(machine, placed.values(), now, is_open=self.is_open()),
+            describe_capacity(machine, placed.values(), now, is_open=self.cluster.starts_jobs()),
             last_starts=self._last_starts,
             outside_gpus=self.outside_gpus,
             limited_jobs=self.at_most.listed,
@@ -224,11 +210,11 @@ class ClusterQueue:
             self._job_of(turn).id: turn for turn in self.plan.turns if turn.owner == node.id
         }
         self._note_claims(now)
-        self.on_change()
+        self.cluster.note_queue_change()
 
     def _is_stuck(self, machine: NodeCapacity | None, job: Job) -> bool:
         """Whether no node could run a queued job. Without a search, only this node counts."""
-        if (has_able_node := self.has_able_node(job.id)) is not None:
+        if (has_able_node := self.cluster.has_able_node(job.id)) is not None:
             return not has_able_node
         return bool(machine and job.spec and missing_hardware(job.spec, machine))
 
@@ -299,7 +285,7 @@ class ClusterQueue:
             )
         spec = group.spec
         nodes = [] if machine is None or missing_hardware(spec, machine) else [own]
-        if self.peers and self.may_leave(group.jobs[0]):
+        if self.peers and self.cluster.may_leave(group.jobs[0]):
             nodes += (peer.node for peer in self.peers.values())
         allowed = sorted(
             node.id
@@ -329,7 +315,7 @@ class ClusterQueue:
         allocations = tuple(
             job
             for job in report.allocations
-            if job.job not in self._places or self.is_moving(JobId(job.job))
+            if job.job not in self._places or self.cluster.is_migrating(JobId(job.job))
         )
         return msgspec.structs.replace(report, allocations=allocations)
 
@@ -363,7 +349,7 @@ class ClusterQueue:
         """Keep a job's group from claiming a node that has turned out not to suit the job."""
         if (place := self._places.get(job_id)) is not None:
             self._passed_over[_Claim(self.own_id, place[0].key, node_id)] = now
-            self.on_change()
+            self.cluster.note_queue_change()
 
     def has_nowhere_to_go(self, job_id: JobId, live_nodes: Collection[str]) -> bool:
         """Whether an earlier job of the same group waits too, and no node has GPUs for this one."""
@@ -564,7 +550,7 @@ class ClusterQueue:
 
     def standing_of(self, job: Job, now: float) -> QueueStanding | None:
         """Return a waiting job's position and start time; None if it has no place in the order."""
-        if (place := self._places.get(job.id)) is None or not self.is_informed():
+        if (place := self._places.get(job.id)) is None or not self.cluster.is_informed():
             return None
         group, index = place
         start = self._expected_starts(now).get((self.own_id, group.key, index))

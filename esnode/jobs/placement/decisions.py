@@ -15,6 +15,7 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.state import JobTable
+from esnode.jobs.placement.rules.queue_report import Group
 from esnode.jobs.process.adapters import JobAllocation
 from esnode.model.documents.jobs import JobExplanation
 from esnode.model.readings.snapshot import Snapshot
@@ -137,6 +138,23 @@ class JobScheduler(Protocol):
         self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> JobExplanation:
         """Return a document that explains the job's placement or why it is pending."""
+        ...
+
+    def standing_of(
+        self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now: float
+    ) -> QueueStanding | None:
+        """Return a waiting job's place in the cluster's queue."""
+        ...
+
+    def first_passed_by(
+        self,
+        job: Job,
+        peer_groups: Sequence[Group],
+        job_table: JobTable,
+        snapshot: Snapshot | None,
+        now: float,
+    ) -> tuple[float, Group] | None:
+        """Return when a waiting job needs the GPUs of a running job that has passed it."""
         ...
 
     def freed(self, gpus: Sequence[str], now_unix_seconds: float) -> None:

@@ -18,7 +18,6 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.outcome import retry_in_seconds
 from esnode.jobs.model.state import JobTable
-from esnode.jobs.placement.cluster_hooks import ClusterHooks
 from esnode.jobs.placement.cluster_queue import ClusterQueue
 from esnode.jobs.placement.decisions import (
     PreemptionRequest,
@@ -64,7 +63,6 @@ from esnode.jobs.placement.rules.model_choice import (
     speed_source,
 )
 from esnode.jobs.placement.rules.packing import level_of
-from esnode.jobs.placement.rules.patience import NodeSpeed
 from esnode.jobs.placement.rules.preemption import Preemption, PreemptionHistory, PreemptionPolicy
 from esnode.jobs.placement.rules.queue_report import USERS_MAX, Group, report_text
 from esnode.jobs.placement.rules.queueing import RESERVATIONS_MAX
@@ -103,18 +101,12 @@ class LocalScheduler:
     power: Callable[[], PowerHeadroom]
     """Returns the node's power cap, and how much more power it could get."""
     boot_id: Callable[[], str]
-    refusals: Callable[[], Mapping[str, str]] = dict
-    """GPUs that accept no new jobs, with reasons."""
     workloads: Callable[[Snapshot], Sequence[Workload]] = lambda snapshot: list_workloads(
         snapshot, ()
     )
     """The holders of the node's GPUs. Starts and reservations are read from the journal."""
     risk_scores: Callable[[], Mapping[str, int]] = dict
     """Failure risk by GPU UUID."""
-    why_held_back: Callable[[], Mapping[JobId, str]] = dict
-    """Jobs that must not start locally, such as migrating jobs, with reasons."""
-    pace_elsewhere: Callable[[JobId], NodeSpeed] = lambda _: NodeSpeed()
-    """The best known speed on another node, for a job with patience."""
     saved_at: Callable[[JobId], float | None] = lambda _: None
     """Time of the job's last checkpoint; None if unknown."""
     curves: LearnedCurves = field(default_factory=LearnedCurves)
@@ -147,12 +139,6 @@ class LocalScheduler:
     """The node on which capacity is being freed for each job."""
     _latest: tuple[Sequence[ResourceRequest], Sequence[Decision]] = ((), ())
     """The requests and decisions of the last pass."""
-
-    def attach(self, hooks: ClusterHooks) -> None:
-        """Replace the defaults of a node without cluster services."""
-        self.refusals = hooks.excluded_gpus
-        self.why_held_back = hooks.why_held_back
-        self.pace_elsewhere = hooks.speed_elsewhere
 
     def freed(self, gpus: Sequence[str], now_unix_seconds: float) -> None:
         """Mark GPUs as confirmed free, overriding older telemetry."""
@@ -306,7 +292,7 @@ class LocalScheduler:
     def _candidates(self, job_table: JobTable, machine: NodeCapacity, now: float) -> _Candidates:
         """Select the queued jobs that a pass considers."""
         candidates = _Candidates([], {}, {})
-        held_back = {**self.queue.why_limited(), **self.why_held_back()}
+        held_back = {**self.queue.why_limited(), **self.queue.cluster.why_held_back()}
         by_group: dict[str, list[JobId]] = {}
         for job in sorted(job_table.held(Phase.QUEUED), key=queue_age_key):
             place = self.queue.place_of(job.id)
@@ -363,7 +349,7 @@ class LocalScheduler:
 
     def _queued_request(self, job: Job) -> ResourceRequest:
         """Build a queued job's request, including its reservation and best remote speed."""
-        speed = self.pace_elsewhere(job.id)
+        speed = self.queue.cluster.speed_elsewhere(job.id)
         room = self.rooms.get(job.id)
         if room is not None:  # a job that must leave does not wait for faster GPUs
             node = self.node().id or self.queue.own_id
@@ -383,7 +369,7 @@ class LocalScheduler:
             self._preempting_nodes[request.for_job] = request.node
         elif (asked := self.rooms.get(request.for_job)) is not None:
             asked.is_granted = True
-            self.queue.on_change()
+            self.queue.cluster.note_queue_change()
         self.preemptions += [
             Preemption(job=victim.job, node=request.node, at_seconds=now_unix_seconds)
             for victim in request.victims
@@ -406,7 +392,9 @@ class LocalScheduler:
         """Build the node's capacity from telemetry and job allocations."""
         jobs = (*job_table.occupying(), *self.kept.values())
         workloads = self.workloads(snapshot)
-        machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node(), workloads)
+        machine = machine_of(
+            snapshot, jobs, self.power(), self.queue.cluster.excluded_gpus(), self.node(), workloads
+        )
         # Ignore future timestamps, which predate a backward clock step.
         freed = {uuid: at for uuid, at in self._freed.items() if at <= now}
         snapshot_age = self.snapshot_age_seconds(snapshot)
@@ -470,7 +458,7 @@ class LocalScheduler:
                 case Placed() if decision.job == job.id:
                     self.kept[job.id] = replace(job, phase=Phase.RUNNING, gpus=decision.gpus)
                     self.rooms.pop(job.id, None)
-                    self.queue.on_change()
+                    self.queue.cluster.note_queue_change()
                     return ()
                 case Waiting() if decision.job == job.id:
                     return decision.lines
@@ -524,7 +512,7 @@ class LocalScheduler:
     def drop_place(self, job_id: JobId) -> None:
         """Release a reservation."""
         self.kept.pop(job_id, None)
-        self.queue.on_change()
+        self.queue.cluster.note_queue_change()
 
     def expect(self, job_id: JobId) -> None:
         """Put an arriving job first in the queue if it has reserved capacity.

@@ -24,7 +24,6 @@ import trio
 from cluster.base.durable import StorageError
 from cluster.base.structs import dataclass, replace
 from esnode.base.syscalls import pidfd_open
-from esnode.jobs.inventory.gpu_contexts import no_other_work
 from esnode.jobs.inventory.metering import JobUsage
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
@@ -97,7 +96,7 @@ class RunnerDependencies:
     """Returns the attempt's usage; called after it ends."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]]
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
-    other_work_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = no_other_work
+    other_work_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]]
     """Names a process that still works on these GPUs; empty if none does."""
     sharer_pids: Callable[[Job], Collection[int]] = lambda job: ()
     """Returns the processes of the other jobs on a job's shared GPU."""

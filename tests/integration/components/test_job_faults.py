@@ -13,7 +13,6 @@ from trio.testing import wait_all_tasks_blocked
 
 from cluster.base.ids import NodeId
 from esnode.jobs import manager
-from esnode.jobs.dependencies import WorkloadDependencies
 from esnode.jobs.inventory.metering import JobMeter
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration import outbound_manager as moving
@@ -26,6 +25,7 @@ from esnode.jobs.process.adapters import JobAllocation
 from esnode.model.job_states import Phase
 from esnode.power.gate import PowerGate
 from tests.support.builders.job_records import JOB, NOW, starting, submitted
+from tests.support.builders.workload_dependencies import dependencies_without_agent
 from tests.support.fakes.memory_jobs import MemoryJobs
 from tests.support.harness.cluster.hosts import until
 
@@ -39,7 +39,7 @@ async def working(folder: Path, scheduler: Any) -> AsyncIterator[WorkloadManager
     journal = JobJournal(folder, lambda: NOW)
     journal.load()
     await journal.add(submitted())
-    dependencies = WorkloadDependencies(
+    dependencies = dependencies_without_agent(
         journal=journal,
         adapter=MemoryJobs(),
         scheduler=scheduler,
@@ -71,7 +71,9 @@ async def test_placement_exception_is_reported_and_retried(
             raise faults.pop()
         return SchedulingResult(waits={JOB: ("there is no room",)})
 
-    async with working(tmp_path, SimpleNamespace(decide=decide)) as work:
+    async with working(
+        tmp_path, SimpleNamespace(standing_of=lambda *_: None, decide=decide)
+    ) as work:
         await until(lambda: work.waits == {JOB: ("internal scheduler error: ZeroDivisionError",)})
         await until(lambda: work.waits == {JOB: ("there is no room",)})
 
@@ -139,8 +141,10 @@ async def test_job_that_is_still_being_restored_does_not_start_once_the_agent_st
     def decide(*_):
         return SchedulingResult(starts=tuple(starts))
 
-    async with working(tmp_path, SimpleNamespace(decide=decide, freed=lambda *_: None)) as work:
-        work.deps.lay_out = lay_out
+    async with working(
+        tmp_path, SimpleNamespace(standing_of=lambda *_: None, decide=decide, freed=lambda *_: None)
+    ) as work:
+        work.deps.cluster.restore_checkpoint = lay_out
         starts.append(ScheduledStart(job=JOB, given=JobAllocation(boot_id="b1", gpus=())))
         await restoring.wait()
 
@@ -160,7 +164,7 @@ async def test_cancellations_in_a_long_queue_share_one_scheduling_pass(tmp_path,
         queue_lengths.append(len(queued))
         return SchedulingResult(waits={job.id: ("there is no room",) for job in queued})
 
-    scheduler = SimpleNamespace(decide=lambda *_: SchedulingResult())
+    scheduler = SimpleNamespace(standing_of=lambda *_: None, decide=lambda *_: SchedulingResult())
     job_ids = [f"{number:026}" for number in range(manager.LONG_QUEUE_COUNT + 20)]
     async with working(tmp_path, scheduler) as work:
         await work.deps.journal.add_made(lambda: [submitted(job_id) for job_id in job_ids])

@@ -84,6 +84,7 @@ def job_runner_for(
         lay_out=lay_out,
         use_of=lambda job: JobUsage(),
         why_left_on_gpus=nobody,
+        other_work_on_gpus=nobody,
     )
     return JobRunner(dependencies, job)
 

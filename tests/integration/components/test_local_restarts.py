@@ -60,7 +60,7 @@ async def evacuating(bench, hot):
     """
     async with bench.life() as life, trio.open_nursery() as nursery:
         scheduler = life.work.deps.scheduler
-        scheduler.refusals = lambda: hot
+        scheduler.queue.cluster.excluded_gpus = lambda: hot
         rules = Guardrails()
         common = {
             "work": life.work,

@@ -231,7 +231,7 @@ class PredecessorWatch:
     def _record_for(self, job: Job) -> AnyRecord | None:
         """Return the record that fails a queued job or stores new outcomes; None if neither."""
         # During a migration, the destination already has the spec, and will check by itself.
-        if not job.awaits_predecessors or self.work.deps.is_migrating(job):
+        if not job.awaits_predecessors or self.work.deps.cluster.is_migrating(job.id):
             return None
         now = self.work.unix_now()
         if obstacle := self._obstacle(job):

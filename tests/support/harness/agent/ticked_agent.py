@@ -40,7 +40,7 @@ class TickedAgent:
         self.node: Any = Node(loaded, reload=lambda: loaded, environment={}, clock=lambda: self.now)
         self.node._components.lasting_conditions._clock = lambda: self.now
         self.node.work.error = ""
-        self.node.work.deps.scheduler.why_held_back = dict  # no task confirms ownership here
+        self.node.work.deps.cluster.why_held_back = dict  # no task confirms ownership here
         # The real clock would make a reading's age depend on the machine's uptime.
         self.node.work.deps.scheduler.snapshot_age_seconds = lambda snapshot: (
             self.now - snapshot.taken_at_seconds

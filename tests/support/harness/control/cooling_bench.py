@@ -29,7 +29,6 @@ from esnode.control.guardrails.types import PREEMPTION, SHARING, THERMAL, Mode
 from esnode.control.preemption import PreemptionAuthorizer
 from esnode.drivers.limits.gpu import GpuLimits
 from esnode.drivers.simulated.machine import CoolingSet, Event
-from esnode.jobs.dependencies import WorkloadDependencies
 from esnode.jobs.inventory.metering import JobMeter
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
@@ -48,6 +47,7 @@ from esnode.power.node.dependencies import NodePowerSettings, PowerDependencies
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.report.audit import PowerAudit
+from tests.support.builders.workload_dependencies import dependencies_without_agent
 from tests.support.fakes.memory_jobs import MemoryJobs
 from tests.support.harness.hardware.simulated_world import World, happen
 
@@ -158,14 +158,13 @@ class CoolingBench:
         power = self._make_power()
         journal = JobJournal(self.folder, unix)
         work = WorkloadManager(
-            WorkloadDependencies(
+            dependencies_without_agent(
                 journal=journal,
                 adapter=OnSimulatedGpus(self.jobs, self.driver),
                 scheduler=LocalScheduler(
                     node=lambda: NodeName(id="ab", name="n1", rack="r01"),
                     power=PowerHeadroom,
                     boot_id=lambda: "b1",
-                    refusals=heat.excluded_gpus,
                     why_no_preemption=lambda: executor.why_cannot_act("preemption"),
                 ),
                 gate=power.deps.gate,
@@ -177,6 +176,7 @@ class CoolingBench:
                 read_boot_id=lambda: "b1",
             )
         )
+        work.deps.scheduler.queue.cluster.excluded_gpus = heat.excluded_gpus
         cooling = CoolingController(
             executor=executor,
             monitor=heat,

@@ -13,7 +13,6 @@ import trio
 
 from cluster.base.durable import StorageError
 from cluster.base.structs import replace
-from esnode.jobs.dependencies import WorkloadDependencies
 from esnode.jobs.inventory.metering import JobMeter
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.journal import JobJournal
@@ -23,6 +22,7 @@ from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.jobs.placement.decisions import SchedulingResult
 from esnode.power.gate import PowerGate
 from tests.support.builders.job_records import JOB, NOW, starting, submitted
+from tests.support.builders.workload_dependencies import dependencies_without_agent
 from tests.support.fakes.memory_jobs import MemoryJobs, Run
 from tests.support.harness.agent.agents import REPOSITORY
 
@@ -47,9 +47,11 @@ async def restarted_manager(folder, adapter):
     start = starting()
     await journal.add(replace(submitted(), spec=encode_stored_spec(SPEC)), start)
     adapter.runs[JOB] = Run(gpus=start.gpus, attempt=1)
-    scheduler = SimpleNamespace(decide=lambda *_: SchedulingResult(), freed=lambda *_: None)
+    scheduler = SimpleNamespace(
+        standing_of=lambda *_: None, decide=lambda *_: SchedulingResult(), freed=lambda *_: None
+    )
     return WorkloadManager(
-        WorkloadDependencies(
+        dependencies_without_agent(
             journal=journal,
             adapter=adapter,
             scheduler=scheduler,

@@ -16,6 +16,7 @@ from esnode.jobs.model.records import Submitted
 from esnode.jobs.model.spec_parser import spec_of
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.stored_spec import encode_stored_spec
+from esnode.jobs.placement.cluster_side import Standalone
 from esnode.model.job_states import Phase
 
 FIRST, JOB = (make_job_id(0.0, random.Random(seed)) for seed in range(2))
@@ -53,7 +54,7 @@ def watching(field, replies, *, has_backup=False):
         started=trio.Event(),
         change_queued=change_queued,
         unix_now=lambda: 2.0,
-        deps=SimpleNamespace(is_migrating=lambda job: False),
+        deps=SimpleNamespace(cluster=Standalone()),
     )
     work.started.set()
     commands = SimpleNamespace(reclaimed={})

@@ -28,6 +28,13 @@ def moves() -> MigrationService:
         replacer=unused,
         staying=unused,
         listing=unused,
+        backups=unused,
+        recovery=unused,
+        gpus=unused,
+        free_gpus=unused,
+        exchange=unused,
+        predecessors=unused,
+        handover=unused,
         peers=peers,
         is_sending=False,
     )

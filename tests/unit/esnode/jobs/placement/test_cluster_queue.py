@@ -55,7 +55,7 @@ def scheduler_beside(report=None):
         power=PowerHeadroom,
         boot_id=lambda: "b1",
     )
-    scheduler.queue.may_leave = lambda job: True
+    scheduler.queue.cluster.may_leave = lambda job: True
     if report is not None:
         scheduler.queue.peers = {"cd": PeerQueue(NodeName(id="cd", name="n2", rack="r01"), report)}
     return scheduler
@@ -88,7 +88,7 @@ def test_gpu_that_a_peer_does_not_take_goes_to_the_next_job(step_seconds):
 
 def test_later_job_does_not_overtake_one_that_is_still_searching():
     scheduler = scheduler_beside(QueueReport())
-    scheduler.why_held_back = lambda: {JOB: "searching"}
+    scheduler.queue.cluster.why_held_back = lambda: {JOB: "searching"}
 
     assert started(scheduler, JobTable([submitted(), submitted(OTHER, at=NOW + 1)])) == []
 
@@ -107,7 +107,9 @@ def test_gpu_limit_counts_the_users_jobs_on_peers():
     table = JobTable([submitted(), submitted(OTHER)])
     user = table.get(JOB).owner.user or str(table.get(JOB).owner.uid)
     scheduler = scheduler_beside(QueueReport(allocations=(Allocation("x", user, 1),)))
-    scheduler.queue.rules = lambda: QueueRules().after(QueueChange(limits={"gpu_count": 2}))
+    scheduler.queue.cluster.queue_rules = lambda: QueueRules().after(
+        QueueChange(limits={"gpu_count": 2})
+    )
 
     decided = scheduler.decide(table, machine(gpu(0), gpu(1)), NOW)
 
@@ -180,7 +182,7 @@ def test_node_without_a_queue_shows_only_what_its_peers_hold_as_reserved():
 @pytest.mark.parametrize(("is_moving", "first"), [(True, OTHER), (False, JOB)])
 def test_job_keeps_its_place_if_its_migration_was_abandoned(is_moving, first):
     scheduler = scheduler_beside(QueueReport(allocations=(Allocation(JOB, "ada", 1),)))
-    scheduler.queue.is_moving = lambda job: is_moving
+    scheduler.queue.cluster.is_migrating = lambda job: is_moving
 
     assert started(scheduler, JobTable([submitted(), submitted(OTHER, at=NOW + 1)])) == [first]
 
@@ -191,7 +193,9 @@ def test_process_outside_the_queue_counts_towards_its_users_limit():
     process = GpuProcess(pid=7, kind="compute", name="python", memory_used_bytes=2**33, user="77")
     scheduler = scheduler_beside()
     scheduler.user_name = {"77": user}.get
-    scheduler.queue.rules = lambda: QueueRules().after(QueueChange(limits={"gpu_count": 1}))
+    scheduler.queue.cluster.queue_rules = lambda: QueueRules().after(
+        QueueChange(limits={"gpu_count": 1})
+    )
 
     decided = scheduler.decide(table, machine(gpu(0, processes=(process,)), gpu(1)), NOW)
 

@@ -197,7 +197,8 @@ def test_preempted_job_is_immune_and_capacity_goes_to_the_preemptor():
 
 def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
     patient = submitted(spec=replace(SPEC, gpu_count=1, load="compute", patience_seconds=600.0))
-    made = make_scheduler(pace_elsewhere=lambda _: NodeSpeed(work=1e6, node="cd", name="fast"))
+    made = make_scheduler()
+    made.queue.cluster.speed_elsewhere = lambda _: NodeSpeed(work=1e6, node="cd", name="fast")
 
     def starts(at):
         return [one.job for one in made.decide(job_table(patient), machine(gpu(0)), at).starts]
