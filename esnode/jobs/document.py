@@ -13,7 +13,7 @@ why a job is pending, `line` is a name for display, `epoch` counts the job's cha
 """
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from urllib.parse import urlsplit
 
 from cluster.base.structs import dataclass
@@ -29,6 +29,7 @@ from esnode.jobs.model.checkpoint_evidence import (
 )
 from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
+from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import Result
 from esnode.jobs.model.resume_verdict import ResumeVerdict, resume_verdict, stored_verdict
@@ -123,7 +124,7 @@ def state_word(view: JobView) -> str:
     return JobState.RESTARTING.value if has_exited else JobState.STARTING.value
 
 
-def summarize(view: JobView) -> JobSummary:
+def summarize(view: JobView, *, has_private_files: bool | None = None) -> JobSummary:
     """Return the public fields of a job."""
     job = view.job
     status = view.seen
@@ -142,6 +143,7 @@ def summarize(view: JobView) -> JobSummary:
         "progress_lost_at": optional_utc_text(job.progress_lost_unix_seconds),
         "is_resumable": job.is_resumable,
         "awaits_resume": job.awaits_resume,
+        "has_private_files": has_private_files,
         "is_cancelled": job.is_cancelled,
         "waits": list(view.waits),
         "queue_position": standing.position if standing else None,
@@ -226,6 +228,7 @@ def describe_job(view: JobView) -> JobDocument:
         "stop_warning": None,
         "address": _address(view),
         "spec": None if spec is None else document_of(spec),
+        "variables_digest": view.job.variables_digest or None,
         "are_files_deleted": None,
         "held_gpus": _describe_held_gpus(view.standing),
         "user_gpu_limit": view.standing.gpu_limit if view.standing else None,
@@ -346,13 +349,18 @@ def _describe_checkpoint(view: JobView) -> CheckpointProgress | None:
 
 
 def describe_jobs(
-    views: Sequence[JobView], *, others: Sequence[ExternalWorkload] = (), error: str
+    views: Sequence[JobView],
+    *,
+    others: Sequence[ExternalWorkload] = (),
+    error: str,
+    private_files: Mapping[JobId, bool] | None = None,
 ) -> NodeJobList:
     """Describe a node's jobs and its external GPU workloads."""
+    files = private_files or {}
     return {
         "schema": NODE_JOBS.schema,
         "trouble": error,
-        "jobs": [summarize(job) for job in views],
+        "jobs": [summarize(view, has_private_files=files.get(view.job.id)) for view in views],
         "others": list(map(_describe_other, others)),
     }
 

@@ -18,6 +18,7 @@ import structlog
 import trio
 
 from cluster.base.durable import StorageError
+from cluster.base.structs import replace
 from cluster.migration.queue_rules import UserLimits
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
@@ -49,7 +50,6 @@ from esnode.jobs.model.records import (
     StopPurpose,
     Submitted,
 )
-from esnode.jobs.model.retention import run_retention
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.spec_values import PREDECESSORS_MAX
 from esnode.jobs.model.state import JobTable, encode_stored_spec
@@ -63,6 +63,7 @@ from esnode.jobs.model.user_limits import (
 from esnode.jobs.placement.decisions import PreemptionRequest, QueueStanding, ScheduledStart
 from esnode.jobs.placement.machine import user_of
 from esnode.jobs.process.adapters import Adapter, JobAllocation
+from esnode.jobs.process.expiry import run_retention
 from esnode.jobs.process.terminal import DISCONNECTED, TerminalContacts
 from esnode.jobs.shared_memory_watch import SharedMemoryWatch
 from esnode.jobs.stopping import StopRequest, resume_record, stop_record
@@ -902,6 +903,9 @@ def _checkpoint_in_use(directory: str, job_id: str) -> str:
 def _repeated_submission(job: Job, spec: JobSpec, owner: Owner) -> Job:
     """Return the job for a repeated submission. Raises `JobRefused` if they differ."""
     ended = set(predecessors_of(spec)) - set(predecessors_of(job.spec))
-    if job.spec != without_predecessors(spec, ended) or job.owner.uid != owner.uid:
+    repeated = replace(job, spec=without_predecessors(spec, ended))
+    if job.variables_digest:
+        repeated = replace(repeated, variables_digest="").without_variables()
+    if repeated != job or job.owner.uid != owner.uid:
         raise JobRefused(f"job {job.id} already exists with another spec or submitter")
     return job

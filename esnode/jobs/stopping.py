@@ -95,6 +95,12 @@ def stop_record(
     )
 
 
+def _final_state(job: Job) -> str:
+    if job.result is Result.SUCCEEDED:
+        return "has succeeded"
+    return "failed too long ago" if job.result is Result.FAILED else "was cancelled"
+
+
 def resume_record(
     job: Job,
     by: str,
@@ -114,8 +120,7 @@ def resume_record(
     if job.spec is not None and job.spec.is_interactive:
         raise JobRefused(f"{name} was interactive and cannot be resumed. Submit it again.")
     if not job.is_resumable:
-        how = "has succeeded" if job.result is Result.SUCCEEDED else "was cancelled"
-        raise JobRefused(f"{name} {how} and cannot be resumed. Submit it again.")
+        raise JobRefused(f"{name} {_final_state(job)} and cannot be resumed. Submit it again.")
     assert job.spec is not None
     is_held_for_change = job.is_start_refused and HELD_FOR_CHANGE in job.reason
     has_run = job.history.attempts > is_held_for_change

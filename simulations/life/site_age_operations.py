@@ -4,8 +4,8 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from esnode.jobs.model import retention
 from esnode.jobs.model.job import Job
+from esnode.jobs.process import expiry
 from simulations.life import expectations, operations
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.file_server import hung_folder
@@ -69,7 +69,7 @@ def pass_years(life: Cluster, years: int) -> None:
             operations.power_off(life, server.name)
         if jobs:  # retention counts only the agent's running time
             clock = {"last": 0, "total_seconds": seconds, "ended_at": {job.id: 0 for job in jobs}}
-            (server.folder / "jobs" / retention.NAME).write_text(json.dumps(clock))
+            (server.folder / "jobs" / expiry.NAME).write_text(json.dumps(clock))
     for name, server in (life.servers | life.destroyed).items():
         life.earlier_joules[name] = server.hardware.joules
     life.loop.skip(seconds)

@@ -2,6 +2,7 @@
 
 - `commands` runs every reading command and page against two agents, with 10 and with 3,000 ended
   jobs. A figure is the CPU time of the command plus the agent's, as a median. It needs `nvitop`.
+- `memory` is the resident memory of an agent with 10,000 ended jobs of 55 variables each.
 - `processes` is the CPU time of an agent with 8 jobs, beside 500 more processes and without. Run it
   as an ordinary user, because only an agent without cgroups has to search for its jobs' processes.
 - `gap` is the wall time for which a GPU idles between jobs of 8 s. Slurm's side needs root.
@@ -21,15 +22,16 @@ from itertools import pairwise
 from pathlib import Path
 
 import psutil
-import trio
 
 from cluster.base import system
+from cluster.base.durable import RecordLog
 from esnode.base.clock import unix_seconds
 from esnode.jobs.model.ids import make_job_id
-from esnode.jobs.model.journal import JobJournal
-from esnode.jobs.model.records import Ended, Result, Starting, Submitted
+from esnode.jobs.model.journal import KIND, JobJournal
+from esnode.jobs.model.records import Ended, Result, Starting, Submitted, encode_record
 from esnode.jobs.model.spec_parser import spec_of
 from esnode.jobs.model.stored_spec import encode_stored_spec
+from esnode.jobs.process.expiry import POLL_SECONDS
 from tests.benchmarks.agent_cost import make_library
 from tests.benchmarks.measuring import machine_line
 from tests.support.harness.agent.agents import running_agent, wait_until
@@ -46,32 +48,37 @@ COMMANDS = (
     "job wait run-*", "report", "cluster events",
 )  # fmt: skip
 PAGES = ("/", "/?view=jobs", "/?view=gpus", "/?view=usage", "/status", "/metrics", "/v1/jobs")
+MEMORY_JOBS = 10_000
+VARIABLES = {f"VARIABLE_NUMBER_{number}": f"/opt/value/{number:040}" for number in range(55)}
 GAP_JOBS = 4
 GAP_SCRIPT = "date +%s.%N >> {times}; sleep 8; date +%s.%N >> {times}"
 
 
-def write_history(state_folder, count):
-    """Write a journal of jobs that have just succeeded."""
+def write_history(state_folder, count, *, result=Result.SUCCEEDED, environment=None):
+    """Write a journal of jobs that have just ended."""
     state_folder.mkdir(mode=0o711, parents=True)
     journal = JobJournal(state_folder, unix_seconds)
     journal.load()
     now = unix_seconds()
     owner = {"uid": os.getuid(), "gid": os.getgid(), "user": system.user_name()}
+    code = int(result is Result.FAILED)
     records = []
     for number in range(count):
-        spec = spec_of({"name": f"run-{number}", "command": ["python", "run.py", str(number)]})
+        command = ["python", "run.py", str(number)]
+        spec = spec_of(
+            {"name": f"run-{number}", "command": command, "environment": environment or {}}
+        )
         job = {"job": make_job_id(now, random.Random(number)), "epoch": 1, "at_unix_seconds": now}
         records += (
             Submitted(**job, **owner, spec=encode_stored_spec(spec), waits_since_unix_seconds=now),
             Starting(**job, attempt=1, boot_id="earlier"),
-            Ended(**job, result=Result.SUCCEEDED, reason="ended with code 0", exit_code=0),
+            Ended(**job, result=result, reason=f"ended with code {code}", exit_code=code),
         )
 
-    async def write():
-        for start in range(0, len(records), 3):
-            await journal.add(*records[start : start + 3])
-
-    trio.run(write)
+    # As an agent leaves it before a compaction, which is the most to read.
+    log = RecordLog(journal.path, KIND, "")
+    log.load(may_lose_records=False)
+    log.append(list(map(encode_record, records)))
 
 
 @contextmanager
@@ -141,6 +148,19 @@ def commands(folder):
             print(f"| `{path}` | {few:.0f} ms | | {many:.0f} ms | |")
 
 
+def memory(folder):
+    # A failed job can be resumed, so it keeps its variables.
+    for result in (Result.SUCCEEDED, Result.FAILED):
+        state_folder = folder / result / "agent-state"
+        write_history(state_folder, MEMORY_JOBS, result=result, environment=VARIABLES)
+        with agent_in(folder / result, *FLAGS) as agent:
+            time.sleep(POLL_SECONDS + 20)  # the first pass of the retention rewrites the journal
+            idle = agent.resident_mib()
+            agent.get("/v1/jobs")
+            listed = agent.resident_mib()
+            print(f"jobs that {result}: {idle:.0f} MiB; after listing them {listed:.0f} MiB")
+
+
 def processes(folder):
     def cpu_ratio():
         before = psutil.Process(agent.pid).cpu_times()
@@ -183,7 +203,7 @@ def gap(folder):
 
 
 def main():
-    parts = {part.__name__: part for part in (commands, processes, gap)}
+    parts = {part.__name__: part for part in (commands, memory, processes, gap)}
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.costs")
     parser.add_argument("parts", nargs="+", choices=parts)
     print(machine_line())

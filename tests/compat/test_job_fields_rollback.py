@@ -7,11 +7,15 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from cluster.base import system
+from cluster.base.structs import replace
 from esnode.jobs.model.field_variables import FIELD_VARIABLES
+from esnode.jobs.model.journal import JobJournal
+from esnode.jobs.model.records import Result
 from esnode.jobs.model.spec import KEYS
 from esnode.jobs.model.spec_parser import spec_of
 from esnode.jobs.model.stored_spec import encode_stored_spec
 from tests.support.builders.job_fields import spec_with_field
+from tests.support.builders.job_records import NOW, SPEC, ended, submitted
 from tests.support.fakes.chat_services import chat_services
 from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
 
@@ -113,3 +117,25 @@ def test_release_reads_each_field_under_its_name(release):
     documents = json.loads(release.python("-c", READ_SPECS, *map(encode_stored_spec, specs)))
 
     assert list(map(spec_of, documents)) == specs
+
+
+READ_JOURNAL = """
+import sys, time
+from pathlib import Path
+from esnode.jobs.model.journal import JobJournal
+
+journal = JobJournal(Path(sys.argv[1]), time.time)
+journal.load()
+print([(job.is_resumable, job.spec.environment) for job in journal.table])
+"""
+
+
+async def test_release_does_not_resume_a_job_that_has_lost_its_variables(tmp_path, release):
+    journal = JobJournal(tmp_path, lambda: NOW)
+    journal.load()
+    spec = replace(SPEC, environment=(("SEED", "1"),))
+    await journal.add(submitted(spec=spec), ended(result=Result.FAILED))
+    journal.archive_later(journal.table)
+    assert await journal.purge()
+
+    assert release.python("-c", READ_JOURNAL, str(tmp_path)).strip() == "[(False, ())]"

@@ -35,6 +35,7 @@ from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.spec import PRIORITY_MAX, JobSpec
 from esnode.jobs.model.spec_parser import SpecRefused, read_spec, submitted_spec
 from esnode.jobs.present_files import FileKeeper
+from esnode.jobs.process.ended_folders import PrivateFiles
 from esnode.jobs.process.output import PIECE_BYTES_MAX, last_epoch, read_output
 from esnode.model.documents.jobs import (
     ChangedJobs,
@@ -72,11 +73,15 @@ STOP_PURPOSES = (StopPurpose.CANCEL, StopPurpose.REQUEUE, StopPurpose.END)
 
 def add_job_views(app: App, workloads: WorkloadManager) -> None:
     """Add the public job routes."""
+    private_files = PrivateFiles(workloads.journal.folder)
 
     @app.serve(NODE_JOBS)
     async def jobs(request: Request) -> NodeJobList:
         views = workloads.views(request.query_params.get("job", "").lower())
-        return describe_jobs(views, others=workloads.others.now, error=workloads.error)
+        files = await private_files.of(view.job for view in views)
+        return describe_jobs(
+            views, others=workloads.others.now, error=workloads.error, private_files=files
+        )
 
     @app.serve(JOB_READINESS)
     async def ready(request: Request) -> Response:

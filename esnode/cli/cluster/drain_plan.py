@@ -16,7 +16,13 @@ from esnode.model.documents.cluster import MemberStatus
 from esnode.model.documents.migrations import NodeDrainPreview
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.model.routes.migration import DRAIN_PLAN
-from esnode.sdk.jobs.drains import fetch_node_jobs, stopped_job_lines, stopped_jobs
+from esnode.sdk.jobs.drains import (
+    fetch_node_jobs,
+    file_lines,
+    jobs_with_files,
+    stopped_job_lines,
+    stopped_jobs,
+)
 from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
@@ -70,6 +76,7 @@ def _fetch_plan(endpoint: AgentEndpoint, node: MemberStatus) -> NodeDrainPreview
         "jobs": None,
         "error": "",
         "stopped_jobs": None,
+        "jobs_with_files": None,
     }
     if node["state"] in DOWN_STATES:
         return plan | {"error": f"the node is {node['state']}, and jobs may still be running on it"}
@@ -82,12 +89,18 @@ def _fetch_plan(endpoint: AgentEndpoint, node: MemberStatus) -> NodeDrainPreview
         verdict = "drainable" if all(job["destination"] for job in jobs) else "blocked"
     else:
         verdict = "drained" if "drained" in node["flags"] else "empty"
-    stopped = stopped_jobs(fetch_node_jobs(endpoint, node))
-    return plan | {"verdict": verdict, "jobs": jobs, "stopped_jobs": stopped}
+    records = fetch_node_jobs(endpoint, node)
+    return plan | {
+        "verdict": verdict,
+        "jobs": jobs,
+        "stopped_jobs": stopped_jobs(records),
+        "jobs_with_files": jobs_with_files(records),
+    }
 
 
 def _print_plan(plan: NodeDrainPreview) -> None:
-    verdicts = _VERDICTS if plan["stopped_jobs"] == [] else _VERDICTS_WITH_STOPPED_JOBS
+    leaves_nothing = plan["stopped_jobs"] == [] and plan["jobs_with_files"] == []
+    verdicts = _VERDICTS if leaves_nothing else _VERDICTS_WITH_STOPPED_JOBS
     lines = [": ".join(filter(None, (plan["name"], verdicts[plan["verdict"]], plan["error"])))]
     for job in plan["jobs"] or ():
         name = f"{job['name']} ({job['job'][-8:]})" if job["job"] else job["name"]
@@ -95,5 +108,6 @@ def _print_plan(plan: NodeDrainPreview) -> None:
         lines.append(f"  {name} {action}: {job['detail']}")
     if plan["verdict"] != "unknown":
         lines += [f"  {line}" for line in stopped_job_lines(plan["name"], plan["stopped_jobs"])]
+        lines += [f"  {line}" for line in file_lines(plan["name"], plan["jobs_with_files"])]
     for line in lines:
         echo(fitted(one_line(line), indent=4))

@@ -58,11 +58,14 @@ def _could_be_generated(value: str) -> bool:
 
 
 def without_values(job: _Job) -> _Job:
-    """Return a job's document with only the names of its variables: any value may be a secret."""
+    """Return a job's document with only the names of its variables: any value may be a secret.
+
+    The digest is hidden too, because a reader could test guesses of a short password against it.
+    """
     document: JobDocument = job
-    spec = document.get("spec")
-    if not spec or not spec.get("environment"):
-        return job
     hidden = copy.copy(job)
-    hidden["spec"] = {**spec, "environment": dict.fromkeys(spec["environment"], HIDDEN)}
+    if document.get("variables_digest"):
+        hidden["variables_digest"] = HIDDEN
+    if (spec := document.get("spec")) and spec.get("environment"):
+        hidden["spec"] = {**spec, "environment": dict.fromkeys(spec["environment"], HIDDEN)}
     return hidden

@@ -21,6 +21,7 @@ from esnode.base.clock import unix_seconds
 from esnode.base.text import UNKNOWN, duration, number, percent_text, size
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.routing import locate_job, with_routing
+from esnode.cli.jobs.secrets import without_values
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo
 from esnode.jobs.model.caller import CALLER_VARIABLES
@@ -168,15 +169,24 @@ class LocalJobsScreen:
 @click.command()
 @click.argument("job")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@click.option(
+    "--with-values",
+    is_flag=True,
+    help="With --json, print the values of the job's variables, which may be secrets.",
+)
 @with_routing
 @click.pass_context
 @exits_on_error
-def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
+def show(
+    ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool, with_values: bool
+) -> None:
     """Show the state, resource use and spec of JOB, on any node.
 
     \b
       esnode job show ticker
     """
+    if with_values and not as_json:
+        raise click.UsageError("--with-values needs --json")
     located = locate_job(ctx, socket_path, job, with_history=True)
     if located.owner.is_unreachable:  # found through a node that it has left
         check_not_held(control_endpoint(ctx, socket_path), located.id)
@@ -186,7 +196,8 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
     has_left = document["phase"] == Phase.GONE and document["to_node"]
     trace = _trace(endpoint, document) if has_left else None
     if as_json:
-        echo(json.dumps(_corrected(document, trace)))
+        document = _corrected(document, trace)
+        echo(json.dumps(document if with_values else without_values(document)))
         return
     if trace and trace["trouble"]:
         held = held_job(control_endpoint(ctx, socket_path), document["id"])
@@ -376,7 +387,9 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("problem", job["trouble"]))
     variables = spec.get("environment", {}) if spec else {}
     if names := ", ".join(name for name in variables if name not in CALLER_VARIABLES):
-        facts.append(("variables", f"{names} (--json shows their values)"))
+        facts.append(("variables", f"{names} (--json --with-values shows their values)"))
+    elif job.get("variables_digest"):
+        facts.append(("variables", "deleted, because the job cannot start again"))
 
     # The spec is shown without its environment, whose values may be secret.
     shown = spec and {key: value for key, value in spec.items() if key != "environment"}

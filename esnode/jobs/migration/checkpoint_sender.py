@@ -20,7 +20,6 @@ from esnode.jobs.migration.checkpoint_receiver import (
     why_not_transferable,
 )
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool, DiskTimeout
-from esnode.jobs.migration.checkpoints.cleanup import has_entries
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
 from esnode.jobs.migration.checkpoints.flushing import sync_checkpoint
 from esnode.jobs.migration.checkpoints.requests import TransferId
@@ -33,6 +32,7 @@ from esnode.jobs.migration.preflight import PreflightClient
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.process.adapters import AdapterFailed
+from esnode.jobs.process.ended_folders import has_entries
 from esnode.jobs.process.launch import SENT_WORK, WORK
 from esnode.model.job_states import Phase
 

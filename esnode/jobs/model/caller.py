@@ -15,10 +15,10 @@ _DIRECTORY = "JOB_DIRECTORY_FOR_ESNODE"
 _FILES = "JOB_FILES_FOR_ESNODE"
 _SEVERAL_NODES = "JOB_SEVERAL_NODES_FOR_ESNODE"
 _OUTSIDE_SESSION = "JOB_OUTSIDE_SESSION_FOR_ESNODE"
-_SCRIPTS = "JOB_SCRIPTS_FOR_ESNODE"
+SCRIPTS_VARIABLE = "JOB_SCRIPTS_FOR_ESNODE"
 _OWN_CHECKPOINT = "JOB_OWN_CHECKPOINT_FOR_ESNODE"
 PROJECT_VARIABLE = "JOB_PROJECT_FOR_ESNODE"
-FILE_VARIABLES = (_FILES, _SCRIPTS, PROJECT_VARIABLE)
+FILE_VARIABLES = (_FILES, SCRIPTS_VARIABLE, PROJECT_VARIABLE)
 CALLER_VARIABLES = (
     _UMASK, _LIMITS, _DIRECTORY, *FILE_VARIABLES, _SEVERAL_NODES, _OUTSIDE_SESSION, _OWN_CHECKPOINT,
 )  # fmt: skip
@@ -75,7 +75,7 @@ class CallerProcess(NamedTuple):
             for path in _decode_files(files)
             if path in self.scripts
         )
-        texts = {_FILES: files, _SCRIPTS: scripts, PROJECT_VARIABLE: self.project}
+        texts = {_FILES: files, SCRIPTS_VARIABLE: scripts, PROJECT_VARIABLE: self.project}
         return {name: text for name, text in texts.items() if text}
 
 
@@ -85,7 +85,7 @@ def caller_process(environment: Mapping[str, str]) -> CallerProcess:
     limits = re.findall(r"(?:^|,)([A-Z]+)=(-1|[0-9]{1,18})(?=,|$)", environment.get(_LIMITS, ""))
     directory = environment.get(_DIRECTORY, "")
     files = _decode_files(environment.get(_FILES, ""))
-    entries = (entry.partition(":") for entry in environment.get(_SCRIPTS, "").split(","))
+    entries = (entry.partition(":") for entry in environment.get(SCRIPTS_VARIABLE, "").split(","))
     scripts = {unquote(path): packed for packed, _, path in entries}
     return CallerProcess(
         umask=int(umask, 8) if re.fullmatch("[0-7]{3}", umask) else PRIVATE_UMASK,

@@ -15,6 +15,7 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.own_port import lacks_port, url_with_port
 from esnode.jobs.model.records import JobHistory, Result, StopPurpose, StopRequested
 from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.variables import has_variables, variables_digest, without_variables
 from esnode.model.job_states import LIVE_PHASES, OWNED_PHASES, Phase
 from esnode.model.uncoded_text import start_error
 
@@ -97,7 +98,7 @@ class Job:
     replaces: str = ""
     """The local job that this job will replace on another node; empty if none."""
     is_final: bool = False
-    """The job has ended and must not be resumed."""
+    """The job has ended or left, and must not be resumed or reclaimed."""
     progress_lost: str = ""
     """The most recent loss of progress; kept across attempts and nodes."""
     progress_lost_unix_seconds: float | None = None
@@ -117,6 +118,8 @@ class Job:
     """Crashes since the job's last progress, on any node; a resume resets it."""
     has_oom_kill: bool = False
     """The OOM killer ended a process whose work was not repeated; a resume resets it."""
+    variables_digest: str = ""
+    """Set once the job cannot start again and its spec has therefore lost its variables."""
 
     @property
     def history(self) -> JobHistory:
@@ -147,6 +150,17 @@ class Job:
             metrics_url=spec.metrics_url and url_with_port(spec.metrics_url, port),
         )
         return replace(self, spec=spec)
+
+    def without_variables(self) -> "Job":
+        """Return the job with a digest in place of its variables."""
+        if self.spec is None or not has_variables(self.spec):
+            return self
+        digest = variables_digest(dict(self.spec.environment))
+        return replace(self, spec=without_variables(self.spec), variables_digest=digest)
+
+    def archived(self) -> "Job":
+        """Return a finished job as a mere entry of the job list, which can never start again."""
+        return replace(self.without_variables(), is_final=True)
 
     def run_seconds(self, now_unix_seconds: float) -> float:
         """Return the run time by the wall clock, for an attempt whose run time was not measured."""
@@ -183,6 +197,13 @@ class Job:
             return False
         saves = self.spec is not None and self.spec.checkpoint == "app"
         return saves or self.result is not Result.SUCCEEDED
+
+    @property
+    def is_over_for_good(self) -> bool:
+        """Whether neither a resume nor a reclaim can start the job from this record."""
+        if self.phase is Phase.GONE:
+            return self.is_final
+        return self.phase is Phase.ENDED and not self.is_resumable
 
     @property
     def is_unfinished(self) -> bool:

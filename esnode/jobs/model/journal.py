@@ -5,16 +5,15 @@ Invariant: `table` shows only what a restarted agent would read back. Writes are
 inconsistent or newer-format journal is left untouched, and no job starts.
 """
 
-import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 import trio
 
 from cluster.base.durable import RecordLog, StorageError
-from esnode.jobs.model.job import InvalidJobTransition
+from esnode.jobs.model.job import InvalidJobTransition, Job
 from esnode.jobs.model.records import AnyRecord, BadRecord, decode_record, encode_record
-from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.state import JobTable, snapshot_of
 
 FOLDER = "jobs"
 """In the state folder."""
@@ -42,6 +41,7 @@ class JobJournal:
         self._unix_clock = unix_clock
         self._file = RecordLog(self.path, KIND, _ADVICE)
         self._records_count = 0
+        self._to_archive: dict[str, Job] = {}
         self._write_lock = trio.Lock()
         self._thread = trio.CapacityLimiter(1)
         """Libraries can exhaust the default pool, for example with hung DNS lookups."""
@@ -59,8 +59,8 @@ class JobJournal:
             self._file = RecordLog(self.path, KIND, _ADVICE)
             # A lost record could be an ownership transfer.
             stored = self._file.load(may_lose_records=False)
-            records = [decode_record(data) for data in stored.records if data]
-            self.table = JobTable(records)
+            records = [data for data in stored.records if data]
+            self.table = JobTable(map(decode_record, records))
         except OSError as error:
             raise JournalUnusable(f"{self.folder}: {error.strerror}") from None
         except StorageError as error:
@@ -96,10 +96,39 @@ class JobJournal:
             if self._records_count > COMPACT_RECORDS + 2 * len(self.table):
                 await self._compact()
 
-    async def _compact(self) -> None:
+    def archive_later(self, jobs: Iterable[Job]) -> None:
+        """Let the next rewrite archive these finished jobs, unless they have changed by then.
+
+        A rewrite needs no new kind of record, which an older agent would refuse or ignore.
+        """
+        self._to_archive |= {job.id: job for job in jobs if not job.is_over_for_good}
+
+    def is_to_be_archived(self, job: Job) -> bool:
+        """Whether the next rewrite will archive the job."""
+        return self._to_archive.get(job.id) is job
+
+    async def purge(self) -> bool:
+        """Rewrite the journal if it has variables that must go; return whether it was rewritten."""
+        async with self._write_lock:
+            is_needed = self.table.has_dropped_variables or bool(self._to_archive)
+            return is_needed and await self._compact()
+
+    async def _compact(self) -> bool:
         """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
-        snapshots = self.table.snapshot_records(self._unix_clock())
-        data = list(map(encode_record, snapshots))
-        with contextlib.suppress(StorageError), trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
-            self._records_count = len(snapshots)
+        asked = self._to_archive
+        self._to_archive = {}  # after a failure, the callers ask again
+        archived = {job.id: job.archived() for job in self.table if asked.get(job.id) is job}
+        jobs = [archived.get(job.id, job) for job in self.table]
+        now = self._unix_clock()
+        # Encoding a long history takes seconds, so the thread does that too.
+        data = (encode_record(snapshot_of(job, now)) for job in jobs)
+        try:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
+        except StorageError:
+            return False
+        for job in archived.values():
+            self.table.put(job)
+        self.table.has_dropped_variables = False
+        self._records_count = len(jobs)
+        return True

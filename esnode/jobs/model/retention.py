@@ -1,26 +1,15 @@
-"""Expires the records of finished jobs. A job that waits for `job resume` is not finished.
+"""Decides when finished jobs expire. A job that waits for `job resume` is not finished. No I/O.
 
 Expiry deletes a job's logs and lets its id run again, so retention must outlast client retries. Age
 counts only the agent's running time; clock steps and downtime do not age a job.
 """
 
-import contextlib
-import json
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import field
-from math import isfinite
-from pathlib import Path
 
-import trio
-
-from cluster.base.durable import StorageError
-from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
-from esnode.base.expiry_clock import ExpiryClock
-from esnode.base.thread_pools import thread_pool
 from esnode.jobs.model.ids import JobId
-from esnode.jobs.model.job import InvalidJobTransition, Job
-from esnode.jobs.model.journal import JobJournal
+from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import JobExpired
 from esnode.jobs.model.state import JobTable
 from esnode.model.job_states import Phase
@@ -31,15 +20,6 @@ RECENT_SECONDS = 3600.0
 """Minimum retention regardless of job count; clients retry within minutes."""
 GAP_SECONDS = 86_400.0
 """A longer gap between polls is treated as a clock jump."""
-POLL_SECONDS = 60.0
-KEEP_SECONDS = 600.0
-"""How often the retention clock is written to disk."""
-NAME = "seen.json"
-"""In the folder of jobs."""
-UNREADABLE = (
-    OSError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError,
-)  # fmt: skip
-"""The errors that reading a missing or corrupt clock file can raise."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +59,7 @@ def expiry_records(job_table: JobTable, seen: RetentionClock) -> tuple[JobExpire
     finished.
     """
     finished = sorted(
-        (job for job in job_table if _is_over(job)), key=lambda job: _order(job, seen)
+        (job for job in job_table if is_finished(job)), key=lambda job: _order(job, seen)
     )
     excess = len(finished) - ENDED_KEPT_MAX
     return tuple(
@@ -90,63 +70,11 @@ def expiry_records(job_table: JobTable, seen: RetentionClock) -> tuple[JobExpire
     )
 
 
-async def run_retention(
-    journal: JobJournal, unix_clock: Callable[[], float], busy: Container[JobId]
-) -> None:
-    """Expire finished jobs until cancelled, except `busy` jobs that are still being killed."""
-    path = journal.folder / NAME
-    now = unix_clock()
-    stored = clock = await trio.to_thread.run_sync(
-        _read, path, now, abandon_on_cancel=True, limiter=thread_pool(__name__)
-    )
-    expiry = ExpiryClock()
-    expiry.advance(trio.current_time(), now)
-    while True:
-        await trio.sleep(POLL_SECONDS)
-        now = unix_clock()
-        finished = [job.id for job in journal.table if _is_over(job)]
-        clock = clock.at(now, finished, expiry.advance(trio.current_time(), now))
-        if clock.total_seconds - stored.total_seconds > KEEP_SECONDS:
-            stored = clock
-            await trio.to_thread.run_sync(
-                _write, path, clock, abandon_on_cancel=True, limiter=thread_pool(__name__)
-            )
-        records = [
-            record for record in expiry_records(journal.table, clock) if record.job not in busy
-        ]
-        if records:
-            with contextlib.suppress(StorageError, InvalidJobTransition):  # retried next pass
-                await journal.add(*records)
-
-
-def _read(path: Path, now: float) -> RetentionClock:
-    """Load the clock; an unreadable file resets it, which only extends retention."""
-    try:
-        document = json.loads(path.read_bytes())
-        last, total = (float(document[name]) for name in ("last", "total_seconds"))
-        ended_at = {JobId(job): float(at) for job, at in document["ended_at"].items()}
-        if all(map(isfinite, (last, total, *ended_at.values()))):
-            return RetentionClock(last_unix_seconds=last, total_seconds=total, ended_at=ended_at)
-    except UNREADABLE:
-        pass
-    return RetentionClock(last_unix_seconds=now)
-
-
-def _write(path: Path, clock: RetentionClock) -> None:
-    document = {
-        "last": clock.last_unix_seconds,
-        "total_seconds": clock.total_seconds,
-        "ended_at": dict(clock.ended_at),
-    }
-    with contextlib.suppress(CredentialsError):
-        replace_file(path, json.dumps(document).encode())
-
-
 def _order(job: Job, clock: RetentionClock) -> tuple[float, float, JobId]:
     return -clock.age_seconds(job), job.ended_unix_seconds or 0.0, job.id
 
 
-def _is_over(job: Job) -> bool:
+def is_finished(job: Job) -> bool:
     """Return whether a job is finished and no retried migration commit could rerun it."""
     if job.from_node and not job.is_settled:
         return False

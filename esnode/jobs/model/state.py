@@ -51,6 +51,7 @@ from esnode.jobs.model.stored_spec import decode_stored_spec, stored_spec_of
 from esnode.jobs.model.stored_spec import encode_stored_spec as encode_stored_spec
 from esnode.jobs.model.submitted_files import with_file_variables
 from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX
+from esnode.jobs.model.variables import has_variables
 from esnode.model.job_states import LIVE_PHASES, OWNED_PHASES, Phase
 
 T = TypeVar("T", Job, Owner, StopRequested, CheckpointEvidence, GpuUseTotals)
@@ -66,6 +67,8 @@ class JobTable:
         self._by_phases: dict[tuple[Phase, ...], tuple[Job, ...]] = {}
         self.revision = 0
         """Rises with every change."""
+        self.has_dropped_variables = False
+        """The records so far contain variables that the table no longer has."""
         for record in records:
             self.apply(record)
 
@@ -105,23 +108,38 @@ class JobTable:
 
     def apply(self, record: AnyRecord) -> Job | None:
         """Apply a persisted record and return the updated job. Raises `InvalidJobTransition`."""
-        after = _apply_record(self._jobs.get(record.job), record)
+        before = self._jobs.get(record.job)
+        after = _apply_record(before, record)
+        if after is None:
+            self.has_dropped_variables |= before is not None and has_variables(before.spec)
+            del self._jobs[record.job]
+            self._note_change()
+            return None
+        if after.is_over_for_good and has_variables(after.spec):
+            self.has_dropped_variables = True
+            after = after.without_variables()
+        self.put(after)
+        return after
+
+    def put(self, job: Job) -> None:
+        """Set a job's persisted state."""
+        self._jobs[job.id] = job
+        self._note_change()
+
+    def _note_change(self) -> None:
         self.revision += 1
         self._by_phases = {}  # not cleared in place, because a shallow copy may share it
-        if after is None:
-            del self._jobs[record.job]
-        else:
-            self._jobs[record.job] = after
-        return after
 
     def snapshot_records(self, at_unix_seconds: float) -> tuple[AnyRecord, ...]:
         """Return one snapshot record per job, for compaction."""
-        return tuple(
-            JobSnapshot(
-                job=job.id, epoch=job.epoch, at_unix_seconds=at_unix_seconds, state=state_of(job)
-            )
-            for job in self._jobs.values()
-        )
+        return tuple(snapshot_of(job, at_unix_seconds) for job in self._jobs.values())
+
+
+def snapshot_of(job: Job, at_unix_seconds: float) -> JobSnapshot:
+    """Return the record that replaces all of a job's records."""
+    return JobSnapshot(
+        job=job.id, epoch=job.epoch, at_unix_seconds=at_unix_seconds, state=state_of(job)
+    )
 
 
 def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
@@ -391,6 +409,7 @@ def _reassigned(job: Job, record: Reclaimed | ReclaimedByPeer) -> Job:
         raise InvalidJobTransition(f"job {job.id} has no spec in the journal")
     return replace(
         job,
+        is_final=False,  # only 0.12.0, after a rollback, reclaims an archived job
         epoch=record.epoch,
         came_epoch=record.epoch,
         phase=Phase.QUEUED,

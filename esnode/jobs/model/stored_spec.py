@@ -9,6 +9,7 @@ from esnode.jobs.model.field_variables import FIELD_VARIABLES
 from esnode.jobs.model.job import InvalidJobTransition
 from esnode.jobs.model.spec import KEYS, JobSpec, SpecKey
 from esnode.jobs.model.spec_parser import SpecRefused, document_of, plain_value, spec_of
+from esnode.jobs.model.variables import shared_environment
 
 
 def encode_stored_spec(spec: JobSpec) -> str:
@@ -29,7 +30,7 @@ def stored_spec_of(document: object) -> JobSpec:
     spec = spec_of(document, keeps_unknown_fields=True)
     for variable, path in FIELD_VARIABLES.items():
         spec = _restore_field(spec, variable, KEYS[path])
-    return spec
+    return replace(spec, environment=shared_environment(spec.environment))
 
 
 def _restore_field(spec: JobSpec, variable: str, key: SpecKey) -> JobSpec:

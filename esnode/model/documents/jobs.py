@@ -73,6 +73,9 @@ class JobSummary(_JobFields):
     is_resumable: NotRequired[bool]
     awaits_resume: NotRequired[bool]
     """The job has ended, and is kept until it is resumed or cancelled."""
+    has_private_files: NotRequired[bool | None]
+    """Whether an ended job has files in its private directory. Null outside the node's list, for
+    other jobs, and if the disk does not answer."""
     waits: list[str]
     trouble: str
     is_preemptible: bool | None
@@ -158,6 +161,8 @@ class JobDocument(JobSummary):
     address: NotRequired[str | None]
     """`HOST:PORT` of a running job: the port of its `engine.url`, or else `ESNODE_JOB_PORT`."""
     spec: SpecDocument | None
+    variables_digest: NotRequired[str | None]
+    """Stands for the user's variables once they are deleted from `spec`; null until then."""
     are_files_deleted: NotRequired[bool | None]
     """Whether the private directory and the logs were deleted; null except in answer to `GET`."""
     held_gpus: NotRequired[list[UserGpus] | None]

@@ -214,6 +214,15 @@ class StoppedJob(TypedDict):
     backup_node: str | None
 
 
+class JobWithFiles(TypedDict):
+    """An ended job with files in its private directory. A drain does not move them."""
+
+    id: str
+    name: str
+    user: str
+    state: str
+
+
 class NodeDrainPreview(TypedDict):
     """One node in `esnode cluster drain --dry-run`. The lists are null if they are unknown."""
 
@@ -223,6 +232,7 @@ class NodeDrainPreview(TypedDict):
     jobs: list[DrainStepRow] | None
     error: str
     stopped_jobs: list[StoppedJob] | None
+    jobs_with_files: list[JobWithFiles] | None
 
 
 class RecoveryMember(TypedDict):

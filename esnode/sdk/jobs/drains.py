@@ -14,8 +14,8 @@ from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.client.routes import fetch
 from esnode.model.documents.cluster import MemberStatus
 from esnode.model.documents.jobs import JobSummary
-from esnode.model.documents.migrations import DrainStepRow, StoppedJob
-from esnode.model.job_states import OPEN_PHASES, JobState
+from esnode.model.documents.migrations import DrainStepRow, JobWithFiles, StoppedJob
+from esnode.model.job_states import OPEN_PHASES, JobState, Phase
 from esnode.model.routes.jobs import NODE_JOBS
 from esnode.model.routes.migration import DRAIN_PLAN, JOBS_THAT_STAY, MIGRATIONS, SCHEDULER
 from esnode.model.uncoded_text import migration_cause
@@ -130,7 +130,7 @@ def _follow(run: Run, node: MemberStatus, deadline: float) -> bool:
             # The flag is gossiped, so it can predate a job that was just submitted or resumed.
             jobs = fetch_node_jobs(session.endpoint, row)
             if not any(job["phase"] in OPEN_PHASES for job in jobs or ()):
-                _report_drained(session, name, stopped_jobs(jobs))
+                _report_drained(session, name, jobs)
                 return True
         is_acknowledged = DRAINING in flags or DRAINED in flags
         progress = (
@@ -160,12 +160,13 @@ def _why_not_empty(name: str, other_work: list[DrainStepRow] | None) -> str:
     )
 
 
-def _report_drained(session: Session, name: str, stopped: list[StoppedJob] | None) -> None:
-    """Report the end of a drain, with the stopped jobs that remain on the node."""
+def _report_drained(session: Session, name: str, jobs: list[JobSummary] | None) -> None:
+    """Report the end of a drain, with the stopped jobs and the results that remain on the node."""
     report = partial(session.report, "status")
-    jobs = "jobs" if stopped == [] else "queued or running jobs"
-    report(f"{name} is drained: no {jobs} or migrations remain")
-    for line in stopped_job_lines(name, stopped):
+    stopped = stopped_jobs(jobs)
+    kinds = "jobs" if stopped == [] else "queued or running jobs"
+    report(f"{name} is drained: no {kinds} or migrations remain")
+    for line in (*stopped_job_lines(name, stopped), *file_lines(name, jobs_with_files(jobs))):
         report(f"  {line}")
 
 
@@ -235,6 +236,46 @@ def stopped_job_lines(node_name: str, jobs: list[StoppedJob] | None) -> list[str
         f"To move a job, run `esnode job resume {job_id}` while {node_name} is drained, and "
         "repeat the drain. The job then moves with its checkpoint, unless it may run only on that "
         "node. A job without a checkpoint needs `--restart`, and starts over.",
+    ]
+
+
+def jobs_with_files(jobs: list[JobSummary] | None) -> list[JobWithFiles] | None:
+    """Select the ended jobs with files in a private directory, newest first; None if unknown."""
+    if jobs is None:
+        return None
+    ended = [job for job in reversed(jobs) if job["phase"] == Phase.ENDED]
+    if any(job.get("has_private_files") is None for job in ended):
+        return None
+    return [
+        JobWithFiles(id=job["id"], name=job["name"], user=job["user"], state=job["state"])
+        for job in ended
+        if job.get("has_private_files")
+    ]
+
+
+def file_lines(node_name: str, jobs: list[JobWithFiles] | None) -> list[str]:
+    """Name the result of `jobs_with_files`, and say how to keep the files."""
+    if jobs is None:
+        return [
+            f"Could not check for results in private directories, which are lost if {node_name} "
+            "is removed; look in `jobs/*/work` in that node's state directory."
+        ]
+    if not jobs:
+        return []
+    lines = [
+        f"job {job['name']} ({job['id'][-8:]}, {job['user']}, {job['state']}) has files in its "
+        f"private directory on {node_name}"
+        for job in jobs[:_STOPPED_JOBS_SHOWN]
+    ]
+    if omitted := jobs[_STOPPED_JOBS_SHOWN:]:
+        lines.append(
+            f"and {len(omitted)} more; see `esnode cluster drain {node_name} --dry-run --json`"
+        )
+    job_id = only_name([job["id"][-8:] for job in jobs], "JOB")
+    return [
+        *lines,
+        f"These files survive a reboot, but are LOST if {node_name} is removed or reimaged. "
+        f"`esnode job show {job_id}` names the directory to copy.",
     ]
 
 

@@ -4,8 +4,9 @@ import math
 from datetime import datetime
 
 from esnode.client import AgentRefused, AgentUnreachable
-from esnode.jobs.model.caller import CALLER_VARIABLES, caller_process
+from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.program import default_name
+from esnode.jobs.model.variables import variables_digest
 from esnode.model.documents.jobs import AnyJob
 from esnode.model.job_states import UNSUCCESSFUL_JOB_STATES
 from esnode.sdk.jobs.job_search import LocatedJob
@@ -45,7 +46,7 @@ def fetch_recipe(job: LocatedJob) -> Recipe | None:
     if (spec := document["spec"]) is None:
         return None
     environment = spec.get("environment", {})
-    variables = {name: environment[name] for name in environment.keys() - CALLER_VARIABLES}
+    variables = document.get("variables_digest") or variables_digest(environment)
     directory = spec.get("workdir") or caller_process(environment).directory
     return Recipe(
         has_chosen_name=document["name"] != default_name(spec["command"][0]),

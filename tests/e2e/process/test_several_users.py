@@ -78,10 +78,11 @@ def test_each_user_runs_and_reads_only_their_own_jobs(machine):
         assert "private-" not in output
     for user, other in (ADMIN, OTHER), (OTHER, ADMIN):
         wait_for(machine, user, f"esnode job logs {user}", f"trained by {user} with private-{user}")
-        for view in "job show", "job explain", "job explain --json":
+        for view in "job show", "job show --json", "job explain", "job explain --json":
             assert "private-" not in machine.run(user, f"esnode {view} {user}")
         assert machine.attempt(user, f"esnode why {user}").returncode in (0, 1)
-        assert f"private-{user}" in machine.run(user, f"esnode job show --json {user}")
+        shown = machine.run(user, f"esnode job show --json --with-values {user}")
+        assert f"private-{user}" in shown
 
         assert other in machine.run(user, "esnode jobs")
         for action in "logs", "show", "explain", "stop", "cancel", "resume":

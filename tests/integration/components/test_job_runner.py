@@ -18,15 +18,14 @@ from cluster.base.durable import StorageError
 from esnode.base.oom import count_oom_kills
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.inventory.metering import JobUsage
-from esnode.jobs.model import retention
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.outcome import attempt_end_record
 from esnode.jobs.model.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
-from esnode.jobs.model.retention import run_retention
-from esnode.jobs.process import launch, local, runner
+from esnode.jobs.process import expiry, launch, local, runner
 from esnode.jobs.process.adapters import AttemptStatus, JobAllocation
+from esnode.jobs.process.expiry import run_retention
 from esnode.jobs.process.local import LocalProcesses
 from esnode.jobs.process.runner import JobRunner, RunnerDependencies
 from esnode.jobs.stopping import StopRequest, stop_record
@@ -390,8 +389,8 @@ async def test_a_fault_after_a_job_was_queued_again_does_not_end_it(
 async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(retention, "ENDED_KEPT_SECONDS", -1.0)
+    monkeypatch.setattr(expiry, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(expiry, "ENDED_KEPT_SECONDS", -1.0)
     await journal.add(ended())
     busy = {JOB: None}
 

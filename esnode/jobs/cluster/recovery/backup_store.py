@@ -38,11 +38,11 @@ from esnode.jobs.cluster.recovery.backups import (
 )
 from esnode.jobs.cluster.recovery.outdated import ALREADY_ENDED
 from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor, PeerJobRecord
+from esnode.jobs.cluster.recovery.sent_jobs import archive_sent_jobs
 from esnode.jobs.migration.admission import JobAdmission
 from esnode.jobs.migration.job_wire import JobTooLarge, encode_job
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job, Owner
-from esnode.jobs.model.records import Result
 from esnode.model.job_states import OWNED_PHASES, Phase
 
 log = structlog.get_logger("esnode.jobs")
@@ -113,6 +113,7 @@ class BackupStore:
                             key: self._orphaned_at.get(key, now) for key in orphans
                         }
                         await self._expire()
+                        await archive_sent_jobs(self.ownership, self.latest)
                 await next_snapshot(_APPEARANCE_SECONDS)
 
     async def answer(self, sender: NodeId, body: bytes) -> bytes:
@@ -340,7 +341,7 @@ class BackupStore:
 
 def sent_backup(job: Job) -> JobBackup | None:
     """Return the backup that a source can derive from its record of a migrated job."""
-    if job.spec is None or job.phase not in (Phase.HANDED, Phase.GONE):
+    if job.spec is None or job.phase not in (Phase.HANDED, Phase.GONE) or job.is_over_for_good:
         return None
     try:
         work = job.handed_work.encode() or encode_job(job, job.ended_unix_seconds or 0.0)
@@ -360,7 +361,7 @@ def _closes(backup: JobBackup, node: str, record: PeerJobRecord) -> bool:
     if record.epoch < backup.epoch or record.reclaimed_epoch > backup.epoch:
         return False
     if backup.stopped_state and record.phase == Phase.ENDED:
-        return record.result == Result.SUCCEEDED or record.is_cancelled
+        return record.is_closed
     return record.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED)
 
 

@@ -285,7 +285,7 @@ def recovery_records(
             moved_unix_seconds=work.moved_unix_seconds,
             history=history,
         )
-    elif job is not None and job.spec is not None:
+    elif job is not None and job.spec is not None and not job.is_over_for_good:
         spec = job.spec
         taken = Reclaimed(job=job.id, epoch=epoch, at_unix_seconds=now_unix_seconds, reason=reason)
     else:

@@ -80,7 +80,13 @@ class PeerJobRecord:
     """The node is taking the job, or is still killing a superseded copy."""
     is_cancelled: bool = False
     is_final: bool = False
-    """The job was stopped or interrupted, and cannot be resumed."""
+    """The job has ended without success, and cannot be resumed."""
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the job has ended in a way after which no other node needs its spec."""
+        is_over = self.result == Result.SUCCEEDED or self.is_cancelled or self.is_final
+        return self.phase == Phase.ENDED and is_over
 
 
 def has_superseded(record: PeerJobRecord, command: Reclaim) -> bool:
@@ -471,7 +477,7 @@ class OwnershipMonitor:
 
 
 def _is_stopped_for_good(job: Job) -> bool:
-    return job.result in (Result.STOPPED, Result.INTERRUPTED) and not job.is_resumable
+    return job.phase is Phase.ENDED and job.result is not Result.SUCCEEDED and not job.is_resumable
 
 
 def _outcome(job: Job | None, include_reason: bool) -> tuple[str, str, str]:

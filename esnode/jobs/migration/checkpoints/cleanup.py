@@ -13,6 +13,7 @@ from pathlib import Path
 
 from esnode.jobs.migration.checkpoints.errors import translate_os_errors
 from esnode.jobs.migration.checkpoints.safe_open import FOLDER_MODE, TreeLocation, opened_folder
+from esnode.jobs.process.ended_folders import has_entries
 
 TRASH = ".gone"
 """The trash directory. Leftovers from a crash are deleted by the next removal."""
@@ -26,17 +27,6 @@ def remove_tree(path: Path) -> None:
     """
     _move_to_trash(path)
     _empty(path.with_name(TRASH))
-
-
-def has_entries(path: Path) -> bool:
-    """Whether a directory exists and is not empty. One that cannot be read counts as filled."""
-    try:
-        with os.scandir(path) as entries:
-            return any(entries)
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    except OSError:
-        return True
 
 
 def remove_folders(

@@ -18,9 +18,10 @@ from typing import TypeVar
 from cluster.base import system
 from cluster.base.files import CredentialsError, replace_file, sync_folder
 from cluster.base.structs import dataclass
-from esnode.jobs.migration.checkpoints.cleanup import has_entries, remove_tree
+from esnode.jobs.migration.checkpoints.cleanup import remove_tree
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
 from esnode.jobs.migration.checkpoints.safe_open import FOLDER_MODE, TreeLocation, opened_folder
+from esnode.jobs.process.ended_folders import has_entries
 
 Key = TypeVar("Key")
 

@@ -9,8 +9,10 @@ from cluster.base.structs import replace
 from esnode.jobs.model import retention
 from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import Result, StopPurpose, decode_record, encode_record
-from esnode.jobs.model.retention import NAME, RetentionClock, expiry_records, run_retention
+from esnode.jobs.model.retention import RetentionClock, expiry_records
 from esnode.jobs.model.state import JobTable
+from esnode.jobs.process import expiry
+from esnode.jobs.process.expiry import NAME, run_retention
 from esnode.jobs.stopping import StopRequest, stop_record
 from tests.support.builders.job_records import JOB, NOW, SPEC, ended, submitted
 
@@ -81,7 +83,7 @@ def test_downtime_does_not_count_toward_retention(first):
     ],
 )
 async def test_unreadable_retention_file_keeps_ended_jobs(tmp_path, monkeypatch, kept):
-    monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(expiry, "POLL_SECONDS", 0.01)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()
     await journal.add(submitted(at=DAY))
@@ -96,13 +98,13 @@ async def test_unreadable_retention_file_keeps_ended_jobs(tmp_path, monkeypatch,
 
 
 async def test_observed_retention_time_survives_restart(tmp_path, monkeypatch):
-    monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(expiry, "POLL_SECONDS", 0.01)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()
     await journal.add(submitted(at=NOW))
     await journal.add(ended(at=NOW))
     kept = {"last": NOW + 7.5 * DAY, "total_seconds": 8 * DAY, "ended_at": {JOB: DAY}}
-    monkeypatch.setattr(retention, "KEEP_SECONDS", 0)
+    monkeypatch.setattr(expiry, "KEEP_SECONDS", 0)
     (journal.folder / NAME).write_text(json.dumps(kept))
 
     with trio.move_on_after(0.5):
@@ -113,7 +115,7 @@ async def test_observed_retention_time_survives_restart(tmp_path, monkeypatch):
 
 
 async def test_repeated_small_clock_steps_expire_no_job(tmp_path, monkeypatch):
-    monkeypatch.setattr(retention, "POLL_SECONDS", 0)
+    monkeypatch.setattr(expiry, "POLL_SECONDS", 0)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()
     await journal.add(submitted(at=NOW))

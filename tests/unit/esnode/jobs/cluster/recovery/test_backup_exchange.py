@@ -52,12 +52,16 @@ class Node:
     def __init__(self, nodes, folder, node_id, name, rack):
         self.nodes, self.peer = nodes, PeerNode(node_id=node_id, name=name, rack=rack)
         self.refusal, self.received, self.reclaimed = "", b"", {}
-        self.drained = {}
+        self.drained, self.archived = {}, []
         self.folder = folder / name
         self.folder.mkdir(exist_ok=True)
         unmetered = SimpleNamespace(energy_joules=None, tokens=None)
         self.work = SimpleNamespace(
-            journal=SimpleNamespace(folder=self.folder),
+            journal=SimpleNamespace(
+                folder=self.folder,
+                archive_later=self.archived.extend,
+                is_to_be_archived=self.archived.__contains__,
+            ),
             meter=SimpleNamespace(use_of=lambda job: unmetered),
             unix_now=lambda: 0.0,
             job_table=JobTable(),
@@ -155,6 +159,36 @@ async def test_job_waits_until_another_rack_has_persisted_its_spec(tmp_path, aut
     path.with_name("damaged").write_bytes(b"\xff")
     async with cluster(tmp_path) as (_, restarted, _):
         assert b"secret-command" in restarted.store.latest(JOB).work
+
+
+@pytest.mark.parametrize(
+    ("result", "is_archived"), [(Result.SUCCEEDED, True), (Result.FAILED, False), (None, False)]
+)
+async def test_source_archives_a_sent_job_only_once_it_is_over(
+    tmp_path, autojump_clock, result, is_archived
+):
+    spec = replace(SPEC, checkpoint="none", environment=(("TOKEN", "secret"),))
+    async with cluster(tmp_path) as (source, second, last):
+        source.put(job(spec, phase=Phase.GONE, epoch=2, to_node=HOLDER.hex()))
+        second.put(job(spec, phase=Phase.GONE, epoch=3, to_node=OTHER.hex()))
+        last.put(job(spec, phase=Phase.ENDED if result else Phase.RUNNING, epoch=3, result=result))
+
+        await trio.sleep(100)
+
+        assert len(source.archived) == len(second.archived) == is_archived
+
+
+async def test_backup_of_a_failed_job_is_closed_once_that_job_is_archived(tmp_path, autojump_clock):
+    failed = stopped(result=Result.FAILED)
+    async with cluster(tmp_path) as (owner, holder, _):
+        owner.put(failed)
+        await trio.sleep(10)
+    async with cluster(tmp_path) as (owner, holder, _):  # the owner no longer knows the holder
+        assert holder.store.latest(JOB).work
+        owner.put(failed.archived())
+        await trio.sleep(100)
+
+        assert not holder.store.latest(JOB).work
 
 
 async def test_refusing_peers_never_receive_the_spec(tmp_path, autojump_clock):
