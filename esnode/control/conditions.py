@@ -121,13 +121,14 @@ class ConditionMonitor:
         now = int(unix_seconds())
         names = gpu_names(self.work.snapshot) if self.work.snapshot else {}
         current = {}
-        newly_ignored = []
+        newly_ignored = {}  # several sources can report one fault
         try:
             for condition in chain(reported, self._triggers()):
-                new = ignored.applied_to(with_gpu_named(condition, names))
+                named = with_gpu_named(condition, names)
+                new = ignored.applied_to(named)
                 key = new.kind, new.subject
-                if new.kind != condition.kind and (condition.kind, condition.subject) in since:
-                    newly_ignored.append(with_gpu_named(condition, names))
+                if new.kind != named.kind and (named.kind, named.subject) in since:
+                    newly_ignored[named.kind, named.subject] = named
                 first = since.get(key, new.since_unix_seconds or now)
                 current[key] = replace(new, since_unix_seconds=first)
         finally:
@@ -143,7 +144,7 @@ class ConditionMonitor:
                 }
             self.conditions = tuple(sorted(current.values(), key=_importance))
         self._announce_changes()  # not after a failure, which would look like a recovery
-        self._announce_ignored(newly_ignored)
+        self._announce_ignored(newly_ignored.values())
         self._announce_faults(ignored)
         self._announce_recoveries()
 

@@ -164,9 +164,12 @@ def test_lost_gpu_that_awaits_its_spare_leaves_the_node_healthy_but_gets_no_job(
     observe(agent, lost)
     assert not is_healthy(agent.snapshot)
 
+    events = []
+    agent.node._components.condition_monitor.emit_hardware = lambda _, line: events.append(line)
     follow_advice(agent, "gpu_fault")
     observe(agent, lost)
 
+    assert events == ["Now ignored: GPU 0: Xid 79"]
     assert is_healthy(agent.snapshot)
     assert warnings(agent) == []
     assert effects(agent, "gpu-fault")["drain"] is None
