@@ -15,7 +15,7 @@ from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.document import JobView
 from esnode.jobs.model.state import JobTable
 from tests.support.builders.job_backups import backup
-from tests.support.builders.job_records import JOB, OTHER, submitted
+from tests.support.builders.job_records import JOB, OTHER, starting, submitted
 
 
 def node(number: int, **more: Any) -> PeerNode:
@@ -85,6 +85,27 @@ async def test_removed_node_is_omitted_if_its_jobs_are_on_other_nodes(autojump_c
     found = await lister.list_jobs(is_all=False)
 
     assert [one.node.name for one in found.nodes] == ["n000"]
+
+
+async def test_running_job_of_a_node_that_answers_late_is_not_queued(autojump_clock):
+    async def held_jobs(silent):
+        before_its_start = HeldBackup(backup=backup(job=JOB), has_spec=True)
+        return [before_its_start] * len(silent)
+
+    members = Members(node(1))
+    (running,) = JobTable([submitted(), starting()])
+    members._there.work.views = lambda text="": [JobView(job=running)]
+    lister = listing(OTHER, members)
+    lister.held_jobs = held_jobs
+    await lister.list_jobs(is_all=False)
+    members._silent.add(node(1).node_id)
+    await trio.sleep(5)
+
+    found = await lister.list_jobs(is_all=False)
+
+    (job,) = found.nodes[1].jobs
+    assert (job.last_state, found.nodes[1].is_slow) == ("running", True)
+    assert "recover" not in job.why
 
 
 async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> None:

@@ -20,6 +20,9 @@ from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.state import job_of, state_of
 from esnode.model.job_states import Phase
 from tests.support.harness.control.cooling_bench import MOVABLE, OWNER, CoolingBench
+from tests.support.harness.views.web_pages import visible_text
+from tests.unit.esnode.agent.api.test_view import pages_of
+from tests.unit.esnode.views.web.test_job_story import serving
 
 GB = 10**9
 SHARED = replace(MOVABLE, gpu_count=1, gpu_memory_bytes=6 * GB, is_gpu_shared=True)
@@ -77,6 +80,21 @@ async def test_only_the_job_above_its_memory_is_stopped(tmp_path: Path, mock_clo
         assert summary["mean_gpu_utilization_ratio"] is None
         (row,), _ = decode_job_list(encode_job_list([listed(life.work.view(greedy))], 0))
         assert (row.mean_gpu_percent, row.peak_gpu_mebibytes) == (None, round(20 * GB / 2**20))
+
+
+async def test_page_gives_the_declared_and_the_used_memory(tmp_path: Path, mock_clock: MockClock):
+    bench = BenchWithProcesses(tmp_path, mock_clock)
+    async with bench.life() as life:
+        modest, _ = await start_two(bench, life, 5 * GB)
+        await bench.run(8)
+        await life.work.stop(modest, StopPurpose.END, by="alice", reason="stopped")
+        await bench.run_until(lambda: life.work.find(modest).phase is Phase.ENDED, 60)
+        row = listed(life.work.view(modest))
+
+    text = visible_text(await pages_of(serving(row)).html(f"job={modest}"))
+
+    assert "Shared, with 5.6 GiB declared" in text
+    assert "GPU memory 4.7 GiB" in text
 
 
 async def test_shared_jobs_divide_the_energy(tmp_path: Path, mock_clock: MockClock):

@@ -31,9 +31,9 @@ def record(phase, epoch=1, **fields):
     return {FIRST: PeerJobRecord(job=FIRST, epoch=epoch, phase=phase, reclaimed_epoch=0, **fields)}
 
 
-def watching(field, replies, *, has_backup=False):
+def watching(field, replies, *, has_backup=False, predecessors=FIRST):
     """Return the watch of one waiting job. Each peer always gives the same reply."""
-    spec = encode_stored_spec(spec_of({"name": "a", "command": ["true"], field: FIRST}))
+    spec = encode_stored_spec(spec_of({"name": "a", "command": ["true"], field: predecessors}))
     times = {"at_unix_seconds": 1.0, "waits_since_unix_seconds": 1.0}
     table = JobTable([Submitted(job=JOB, epoch=1, spec=spec, uid=1, gid=1, **times)])
 
@@ -115,3 +115,13 @@ async def test_the_predecessor_is_named_before_the_first_check(is_local):
     assert await watch.first_unknown([FIRST]) == ""
 
     assert watch.why_waiting() == {JOB: f"waits for first ({FIRST})"}
+
+
+@pytest.mark.parametrize(("count", "named_count"), [(2, 2), (9, 5)])
+def test_reason_names_several_predecessors(count, named_count):
+    others = [make_job_id(0.0, random.Random(seed)) for seed in range(10, 10 + count)]
+
+    reason = watching("after", [{}, {}], predecessors=others).why_waiting()[JOB]
+
+    assert reason.startswith(f"waits for {count} jobs, such as ")
+    assert sum(other in reason for other in others) == named_count
