@@ -89,7 +89,7 @@ def test_long_names_fit_a_phone_and_a_desktop_in_another_zone(rack: PowerRack) -
 
     with running_browser(rack.folder / "browser") as browser:
         browser.emulate_zone("Asia/Tokyo")
-        for width in (1280, 390):
+        for width in (1280, 360):
             browser.emulate(width=width, height=700)
             for query in ("view=gpus", "view=jobs", "view=usage", "rack=r01"):
                 browser.open(f"{address}?{query}")
