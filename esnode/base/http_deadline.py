@@ -5,12 +5,8 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+import httpcore
 import httpx
-
-from esnode.base.optional_imports import synchronous_httpcore
-
-with synchronous_httpcore():
-    import httpcore
 
 Remaining = Callable[[], float]
 """Seconds until the deadline."""
@@ -19,18 +15,11 @@ Remaining = Callable[[], float]
 class DeadlineTransport(httpx.BaseTransport):
     """A single-connection transport whose socket operations share one deadline."""
 
-    def __init__(
-        self,
-        remaining_seconds: Remaining,
-        tls: ssl.SSLContext | None,
-        socket_path: str | None = None,
-    ) -> None:
-        """If `socket_path` is set, send every request to that Unix socket."""
+    def __init__(self, remaining_seconds: Remaining, tls: ssl.SSLContext | None) -> None:
         self._pool = httpcore.ConnectionPool(
             ssl_context=tls,
             max_connections=1,
             max_keepalive_connections=1,
-            uds=socket_path,
             network_backend=_DeadlineNetwork(remaining_seconds),
         )
 
@@ -97,17 +86,6 @@ class _DeadlineNetwork(httpcore.NetworkBackend):
             timeout=_timeout_seconds(self._remaining_seconds),
             local_address=local_address,
             socket_options=socket_options,
-        )
-        return _DeadlineStream(stream, self._remaining_seconds)
-
-    def connect_unix_socket(
-        self,
-        path: str,
-        timeout: float | None = None,
-        socket_options: Iterable[Any] | None = None,
-    ) -> httpcore.NetworkStream:
-        stream = self._network.connect_unix_socket(
-            path, timeout=_timeout_seconds(self._remaining_seconds), socket_options=socket_options
         )
         return _DeadlineStream(stream, self._remaining_seconds)
 

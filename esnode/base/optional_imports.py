@@ -4,8 +4,6 @@ httpx and structlog import Rich whenever it is installed, for features that esno
 """
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 
 _MODULES = ("rich", "httpx._main")
@@ -23,27 +21,3 @@ def allow_rich() -> None:
     """Undo the block for the console."""
     if _loaded.get("rich") is None:
         _loaded.pop("rich", None)
-
-
-@contextmanager
-def synchronous_httpcore() -> Iterator[None]:
-    """Import httpcore without trio and HTTP/2, which take a third of a short command's time.
-
-    The caller imports httpcore inside the `with` block, where those packages look uninstalled. On
-    exit, httpcore is removed from `sys.modules`. The caller keeps its reduced copy, and a later
-    asynchronous client imports a complete one.
-    """
-    # Only the command line calls `block_optional_imports`, which leaves None in this entry. The
-    # default "" tells a missing entry from that None.
-    is_command = _loaded.get("httpx._main", "") is None
-    # Once trio or httpcore is loaded, blocking would save little or nothing.
-    if not is_command or "trio" in _loaded or "httpcore" in _loaded:
-        yield
-        return
-    blocked = [name for name in ("trio", "anyio", "h2") if name not in _loaded]
-    _loaded.update(dict.fromkeys(blocked))
-    try:
-        yield
-    finally:
-        for name in (*blocked, *(name for name in _loaded if name.startswith("httpcore"))):
-            del _loaded[name]

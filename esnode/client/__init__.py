@@ -4,26 +4,29 @@ An agent serves reads on its listen address, and both reads and control requests
 in its state directory. Every failure is raised with a one-line message for the user.
 """
 
-import errno
 import json
 import os
 import socket
-import ssl
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
-
-import httpx
+from urllib.parse import SplitResult, urlsplit
 
 from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.base.clock import monotonic_seconds
 from esnode.base.gate_socket import read_gate_reason
-from esnode.base.http_deadline import DeadlineTransport
 from esnode.base.inputs.errors import BadValue
 from esnode.base.socket_access import why_denied
-from esnode.base.tls import client_context
+from esnode.client.exchange import (
+    Deadline,
+    Response,
+    UntrustedCertificate,
+    connect_tcp,
+    connect_unix,
+    send_request,
+)
 from esnode.config.values import parse_url, without_credentials
 
 if TYPE_CHECKING:
@@ -114,7 +117,7 @@ class ServerSentEvent:
     data: str
 
 
-def fetch(base_url: str | AgentEndpoint, path: str, **headers: str) -> httpx.Response:
+def fetch(base_url: str | AgentEndpoint, path: str, **headers: str) -> Response:
     """Send a GET request to a URL or an endpoint.
 
     Raises:
@@ -124,7 +127,7 @@ def fetch(base_url: str | AgentEndpoint, path: str, **headers: str) -> httpx.Res
     endpoint = _as_endpoint(base_url)
     if endpoint.relay is not None:
         result = endpoint.relay({"call": "text", "path": path, "headers": headers})
-        return httpx.Response(200, text=result["text"])
+        return Response(200, result["text"].encode())
     with _one_line_errors(endpoint, TIMEOUT_SECONDS):
         response = _send(endpoint, "GET", path, headers=headers, timeout_seconds=TIMEOUT_SECONDS)
     _check_response(endpoint, path, response)
@@ -214,21 +217,21 @@ def follow(
     headers = {"Accept": "text/event-stream"}
     if last_event_id:
         headers["Last-Event-ID"] = last_event_id
-    ends_at = monotonic_seconds() + TIMEOUT_SECONDS
+    url = _url(endpoint, path)
+    deadline = Deadline(TIMEOUT_SECONDS)
     with (
         _one_line_errors(endpoint, STREAM_SILENT_SECONDS),
-        _client(endpoint, lambda: ends_at - monotonic_seconds()) as client,
-        client.stream("GET", endpoint.base_url + path, headers=headers) as response,
+        _connect(endpoint, url, deadline) as connection,
     ):
+        response = send_request(connection, deadline, "GET", url, headers)
         if response.status_code != 200:
-            response.read()
-            _check_response(endpoint, path, response)
+            _check_response(endpoint, path, response.read())
         event_id = ""
         data = []
         # An event is a group of "name: value" lines that ends with an empty line. Any line,
-        # including a keep-alive, moves the deadline that the client's transport reads.
-        for line in response.iter_lines():
-            ends_at = monotonic_seconds() + STREAM_SILENT_SECONDS
+        # including a keep-alive, moves the deadline.
+        for line in response.lines():
+            deadline.at_seconds = monotonic_seconds() + STREAM_SILENT_SECONDS
             name, _, value = line.partition(":")
             value = value.removeprefix(" ")
             if name == "id":
@@ -248,47 +251,55 @@ def _send(
     timeout_seconds: float,
     headers: Mapping[str, str] | None = None,
     order: Mapping[str, object] | None = None,
-) -> httpx.Response:
+) -> Response:
     """Send a request under one overall deadline, so that a slow response cannot block forever."""
-    ends_at = monotonic_seconds() + timeout_seconds
-    content = None
+    url = _url(endpoint, path)
+    deadline = Deadline(timeout_seconds)
+    body = b""
     if order is not None:
-        content = json.dumps(order)  # ASCII-escaped: arguments may not be valid UTF-8
+        body = json.dumps(order).encode()  # ASCII-escaped: arguments may not be valid UTF-8
         headers = {"Content-Type": "application/json", **(headers or {})}
-    with (
-        _client(endpoint, lambda: ends_at - monotonic_seconds()) as client,
-        client.stream(
-            method, endpoint.base_url + path, headers=headers, content=content
-        ) as response,
-    ):
+    with _connect(endpoint, url, deadline) as connection:
+        response = send_request(connection, deadline, method, url, headers or {}, body)
         # The agent of a large cluster says at once how long reading its racks may take.
-        wait = response.headers.get("Esnode-Wait-Seconds", "")[:6]
+        wait = response.headers.get("esnode-wait-seconds", "")[:6]
         if wait.isdecimal() and timeout_seconds >= _EXTENDED_FROM_SECONDS:
-            ends_at += min(int(wait), _WAIT_SECONDS_MAX)
-        response.read()
-        return response
+            deadline.at_seconds += min(int(wait), _WAIT_SECONDS_MAX)
+        return response.read()
 
 
-def _client(endpoint: AgentEndpoint, remaining_seconds: Callable[[], float]) -> httpx.Client:
-    """Return a client whose every socket operation ends within `remaining_seconds()`."""
+def _url(endpoint: AgentEndpoint, path: str) -> SplitResult:
+    """Return the URL of a request. The endpoint's URL can have a login and a path prefix."""
     try:
-        parse_url(endpoint.base_url)  # an out-of-range port would pass httpx and wrap around
-    except BadValue:
-        raise httpx.UnsupportedProtocol(endpoint.base_url) from None
-    path = None
-    if endpoint.socket_path is not None:
-        path = _probe_socket(endpoint, endpoint.socket_path, remaining_seconds())
-    tls = _tls_context() if endpoint.base_url.startswith("https:") else None
-    transport = DeadlineTransport(remaining_seconds, tls, path)
-    # Ignore proxy environment variables.
-    return httpx.Client(transport=transport, trust_env=False)
+        return urlsplit(parse_url(endpoint.base_url) + path)
+    except (BadValue, ValueError):
+        raise AgentUnreachable(_not_a_url_text(endpoint)) from None
 
 
-def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -> str:
-    """Return the socket's path if a connection succeeds, or raise an error that says why not.
+def _connect(endpoint: AgentEndpoint, url: SplitResult, deadline: Deadline) -> socket.socket:
+    """Connect to the agent, or raise an error that says why not.
 
-    The probe is needed because httpcore leaks its socket if the connect fails.
+    Only this step raises `AgentStopped`, which promises that nothing was sent.
     """
+    if endpoint.socket_path is not None:
+        return _connect_to_socket(endpoint, endpoint.socket_path, deadline)
+    try:
+        return connect_tcp(url, deadline)
+    except TimeoutError:
+        raise
+    except UnicodeError:  # a host name with an empty or too long label
+        raise AgentUnreachable(_not_a_url_text(endpoint)) from None
+    except UntrustedCertificate as error:
+        raise AgentUnreachable(
+            f"the certificate of the agent at {endpoint.shown} is not trusted ({error}); pass "
+            "--agent with the certificate's host name, and set SSL_CERT_FILE to its authority"
+        ) from None
+    except OSError as error:
+        kind = AgentStopped if isinstance(error, ConnectionRefusedError) else AgentUnreachable
+        raise kind(_no_answer_text(endpoint, error)) from None
+
+
+def _connect_to_socket(endpoint: AgentEndpoint, path: Path, deadline: Deadline) -> socket.socket:
     if system.IS_WINDOWS or not (system.IS_LINUX or os.path.exists(path)):
         raise AgentStopped(
             f"{system.needs_linux('a local control socket')}; select a node with --socket "
@@ -300,11 +311,9 @@ def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -
             "agent a shorter --state-dir"
         )
     try:
-        with socket.socket(socket.AF_UNIX) as trial:
-            trial.settimeout(max(0.1, timeout_seconds))
-            trial.connect(str(path))
+        return connect_unix(str(path), deadline)
     except TimeoutError:
-        raise httpx.ConnectTimeout("connection timed out") from None
+        raise
     except PermissionError:
         raise AgentForbids(why_denied(path), status=403) from None
     except OSError as error:
@@ -318,81 +327,34 @@ def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -
             f"no agent answers at {path} ({error.strerror}); {_SERVICE_ADVICE} start one with "
             f"`{endpoint.start}`, or select another with {endpoint.selector}"
         ) from None
-    return str(path)
-
-
-def _tls_context() -> ssl.SSLContext:
-    """Use the system trust store, `SSL_CERT_FILE` and `SSL_CERT_DIR`.
-
-    httpx ignores all of them with ``trust_env=False``.
-    """
-    return client_context()
 
 
 @contextmanager
 def _one_line_errors(
     endpoint: AgentEndpoint, timeout_seconds: float, *, is_write: bool = False
 ) -> Iterator[None]:
-    """Translate httpx's errors. A write that got no answer may have been executed all the same."""
+    """Translate a failed exchange. A write without an answer may have been executed anyway."""
     write_caveat = "; the request may still take effect" if is_write else ""
     try:
         yield
-    except httpx.TimeoutException:
+    except TimeoutError:
         raise AgentUnreachable(
             f"the agent at {endpoint.shown} did not answer within {timeout_seconds:g} s"
             f"{write_caveat}"
         ) from None
-    except (httpx.InvalidURL, httpx.UnsupportedProtocol):
-        raise AgentUnreachable(
-            f"{endpoint.shown!r} is not the URL of an agent; write e.g. http://127.0.0.1:9100"
-        ) from None
-    except httpx.HTTPError as error:
-        raise _translate_error(endpoint, error, write_caveat) from None
+    except OSError as error:
+        if endpoint.socket_path is not None or is_write:
+            raise AgentUnreachable(
+                f"the agent at {endpoint.shown} closed the connection ({error}){write_caveat}"
+            ) from None
+        text = _no_answer_text(endpoint, error)
+        # A server that expects TLS closes a plain connection without a response.
+        if endpoint.base_url.startswith("http://"):
+            text += ". If the agent has a TLS certificate, its URL begins with https://"
+        raise AgentUnreachable(text) from None
 
 
-def _translate_error(
-    endpoint: AgentEndpoint, error: httpx.HTTPError, write_caveat: str
-) -> AgentUnreachable:
-    """Return the error for a failed connection or an interrupted exchange.
-
-    `write_caveat` is the warning that a write may still take effect. It is empty for a read.
-    """
-    is_connected = not isinstance(error, httpx.ConnectError)
-    if endpoint.socket_path is not None or (is_connected and write_caveat):
-        detail = write_caveat if is_connected else ""
-        return AgentUnreachable(
-            f"the agent at {endpoint.shown} closed the connection ({error}){detail}"
-        )
-    cause = _system_error(error)
-    if isinstance(cause, ssl.SSLCertVerificationError):
-        return AgentUnreachable(
-            f"the certificate of the agent at {endpoint.shown} is not trusted "
-            f"({cause.verify_message}); pass --agent with the certificate's host name, and set "
-            "SSL_CERT_FILE to its authority"
-        )
-    is_refused = cause is not None and cause.errno == errno.ECONNREFUSED
-    kind = AgentStopped if is_refused else AgentUnreachable
-    text = (
-        f"no agent answers at {endpoint.shown} ({error}); {_SERVICE_ADVICE} start one with "
-        "`esnode agent`, or name another with --agent URL"
-    )
-    # A server that expects TLS closes a plain connection without a response.
-    if is_connected and endpoint.base_url.startswith("http://"):
-        text += ". If the agent has a TLS certificate, its URL begins with https://"
-    return kind(text)
-
-
-def _system_error(error: BaseException) -> OSError | None:
-    """Return the first `OSError` in an exception chain."""
-    cause: BaseException | None = error
-    while cause is not None:
-        if isinstance(cause, OSError):
-            return cause
-        cause = cause.__cause__ or cause.__context__
-    return None
-
-
-def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response) -> None:
+def _check_response(endpoint: AgentEndpoint, path: str, response: Response) -> None:
     """Raise the error that a response reports, unless its status is 200."""
     status = response.status_code
     if status == 200:
@@ -418,9 +380,7 @@ def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response
     raise kind(line, status=status, code=code)
 
 
-def _read_document(
-    endpoint: AgentEndpoint, response: httpx.Response, schema: str
-) -> dict[str, Any]:
+def _read_document(endpoint: AgentEndpoint, response: Response, schema: str) -> dict[str, Any]:
     """Parse a response, or raise `AgentRefused` unless its `schema` starts with `schema`."""
     try:
         document = json.loads(response.content)
@@ -430,6 +390,17 @@ def _read_document(
     if not str(actual_schema).startswith(schema):
         raise AgentRefused(_not_an_agent_text(endpoint))
     return dict(document)
+
+
+def _not_a_url_text(endpoint: AgentEndpoint) -> str:
+    return f"{endpoint.shown!r} is not the URL of an agent; write e.g. http://127.0.0.1:9100"
+
+
+def _no_answer_text(endpoint: AgentEndpoint, error: OSError) -> str:
+    return (
+        f"no agent answers at {endpoint.shown} ({error}); {_SERVICE_ADVICE} start one with "
+        "`esnode agent`, or name another with --agent URL"
+    )
 
 
 def _not_an_agent_text(endpoint: AgentEndpoint) -> str:

@@ -13,8 +13,8 @@ from functools import lru_cache, partial, partialmethod
 from pkgutil import resolve_name
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import urlsplit
 
-import httpx
 import structlog
 import trio
 
@@ -26,6 +26,7 @@ from esnode.agent.api.endpoints import Endpoints
 from esnode.agent.api.web import ASGIApp
 from esnode.base.clock import unix_seconds
 from esnode.client import AgentEndpoint, AgentStopped
+from esnode.client.exchange import Response
 from esnode.control.alerts.formats import Message
 from esnode.control.alerts.post import Answer
 from esnode.control.cooling.policy import ThermalSettings
@@ -201,24 +202,25 @@ def _send(
     timeout_seconds: float,
     headers: object = None,
     order: Mapping[str, object] | None = None,
-) -> httpx.Response:
+) -> Response:
     """Run a command's request in a task of the agent that it names."""
     socket_path = endpoint.socket_path
-    host = httpx.URL(endpoint.base_url).host
+    host = urlsplit(endpoint.base_url).hostname
     for server in servers.values():
         is_named = socket_path.parent == server.folder if socket_path else host == server.host
         if is_named and (agent := server.agent) and agent.is_serving:
             break
     else:
         raise AgentStopped(f"no agent answers at {endpoint.shown}")
-    responses: list[httpx.Response] = []
+    responses: list[Response] = []
     done = trio.Event()
 
     async def answer() -> None:
         CURRENT.set(agent)
         app = agent._endpoints._control_app if socket_path else agent.public_app
         assert app is not None
-        responses.append(await http.request(app, method, path, order))
+        response = await http.request(app, method, path, order)
+        responses.append(Response(response.status_code, response.content))
         done.set()
 
     async def ask() -> None:
@@ -228,7 +230,7 @@ def _send(
 
     server.loop.call(ask)
     if not responses:
-        raise httpx.ReadTimeout("timed out")
+        raise TimeoutError
     return responses[0]
 
 

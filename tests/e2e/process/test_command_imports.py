@@ -8,9 +8,10 @@ from tests.support.harness.jobs.job_agents import end_all
 pytestmark = pytest.mark.process
 
 COMMANDS = ("job submit --name one -- true", "status", "gpus", "jobs", "job show one", "why one")
+AGENT_LIBRARIES = {"httpx", "httpcore", "trio", "rich", "cryptography", "ssl"}
 
 
-def test_frequent_commands_load_neither_trio_nor_cryptography(tmp_path):
+def test_frequent_commands_load_no_library_of_the_agent(tmp_path):
     try:
         with running_agent(tmp_path, "--hardware=simulated:h100x1") as agent:
             state = f"--state-dir={agent.state_dir}"
@@ -19,7 +20,6 @@ def test_frequent_commands_load_neither_trio_nor_cryptography(tmp_path):
                 loaded = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
 
                 assert "click" in loaded, command
-                # The profile also lists httpcore's refused attempt to import `trio` itself.
-                assert loaded.isdisjoint({"trio._core", "cryptography"}), command
+                assert loaded.isdisjoint(AGENT_LIBRARIES), command
     finally:
         end_all(tmp_path / "agent-state")

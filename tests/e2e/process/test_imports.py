@@ -55,5 +55,5 @@ def test_light_command_loads_no_agent_code(agent, tmp_path, command):
     modules = imported(done.stderr)
 
     assert done.stdout
-    assert "httpx" in modules
+    assert "h11" in modules
     assert modules & {*UNUSED_FEATURES, "msgpack", "esnode.cli.cluster.screen"} == set()

@@ -21,7 +21,6 @@ def preload_esnode() -> None:
         path = importlib.import_module(package).__path__
         for module in pkgutil.walk_packages(path, f"{package}."):
             importlib.import_module(module.name)
-    importlib.import_module("esnode.base.http_deadline")
 
 
 def preload_life() -> None:

@@ -22,7 +22,6 @@ def agent_killed_while_it_answers(state_dir: Path) -> Iterator[None]:
 
     def take() -> None:
         with listener:
-            listener.accept()[0].close()  # the client first probes the socket
             connection, _ = listener.accept()
             connection.recv(1 << 16)
         connection.close()
