@@ -7,7 +7,6 @@ effect. Looser permissions are rejected rather than repaired, because the key ma
 import contextlib
 import os
 import stat
-import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -54,6 +53,8 @@ def create_folder(folder: Path, files: Mapping[str, bytes]) -> None:
     Raises:
         CredentialsError: the directory exists or the write failed. Nothing has changed.
     """
+    import tempfile  # imported late: every command imports this module
+
     with _translate_os_errors(folder):
         folder.parent.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
         staging = Path(tempfile.mkdtemp(prefix=f".{folder.name}-", dir=folder.parent))

@@ -4,7 +4,6 @@ Node, cluster and operator IDs are public key hashes. Names are lower case becau
 the DNS names of certificates.
 """
 
-import hashlib
 import re
 from functools import lru_cache
 from typing import NewType, Self
@@ -59,6 +58,8 @@ class KeyId(bytes):
         """Derive the ID from a public key."""
         if len(public_key) != KEY_BYTES:
             raise Misuse(f"an Ed25519 public key has {KEY_BYTES} bytes, not {len(public_key)}")
+        import hashlib  # imported late: most commands need no OpenSSL
+
         return cls(hashlib.sha256(public_key).digest()[:KEY_ID_BYTES])
 
     @classmethod

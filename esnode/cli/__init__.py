@@ -18,8 +18,10 @@ from esnode.cli.shared.groups import SHOWS_ALL
 from esnode.cli.shared.lazy import LazyCommands
 from esnode.cli.shared.text import echo
 
-_ALLOCATIONS_PER_COLLECTION = 20_000
-"""At the default of 700, collections take a tenth of the time of imports."""
+_ALLOCATIONS_PER_COLLECTION = 100_000
+"""At the default of 700, collections take a tenth of the time of imports. A short command now
+needs none.
+"""
 
 COMMANDS = {
     "agent": "esnode.cli.agent:agent",

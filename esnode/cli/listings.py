@@ -12,7 +12,6 @@ from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import expand_names
 from esnode.cli.jobs.client import fetch_jobs
 from esnode.cli.jobs.cluster_jobs import job_table
-from esnode.cli.jobs.views import LocalJobsScreen, local_notes, placed_elsewhere
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     control_endpoint,
@@ -26,11 +25,9 @@ from esnode.cli.shared.text import echo, terminal_width
 from esnode.cli.watch import refresh
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.documents.jobs import AnyJob, ClusterJobList, NodeJobList
-from esnode.model.documents.status import NodeStatus
 from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, JobState
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.model.routes.jobs import CLUSTER_GPUS
-from esnode.model.routes.node import STATUS
 from esnode.sdk.base.errors import parsing_response
 from esnode.sdk.base.nodes import shown_node_name
 from esnode.sdk.jobs.jobs import fetch_cluster_jobs
@@ -39,12 +36,12 @@ from esnode.views.text.filter import parse_filter, parse_order, sort_rows
 from esnode.views.text.free_gpus import availability_lines
 from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
 from esnode.views.text.jobs import job_state, last_known_state, missing_jobs, speed_notes
-from esnode.views.text.no_gpus import why_gpus_are_unknown
 from esnode.views.text.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
+    from esnode.model.documents.status import NodeStatus
     from esnode.views.text.columns import Column
 
 
@@ -102,6 +99,8 @@ def nodes(
     from cluster.base.ids import parse_rack
     from esnode.client import AgentRefused
     from esnode.client.routes import fetch
+    from esnode.model.routes.node import STATUS
+    from esnode.views.text.no_gpus import why_gpus_are_unknown
 
     if rack is not None:
         if node is not None or table_options["expression"] is not None:
@@ -118,7 +117,7 @@ def nodes(
         _cluster_table(ctx, "nodes", is_watching, node=node, as_json=as_json, **table_options)
         return
 
-    def render(document: NodeStatus) -> tuple[str, list[str]]:
+    def render(document: "NodeStatus") -> tuple[str, list[str]]:
         reading = document.get("node_power")
         row = {
             "name": document["hostname"],
@@ -239,7 +238,6 @@ def jobs(
         wanted_states.add("unreachable")
     is_all = is_all or bool(wanted_states)
     endpoint = control_endpoint(ctx) if is_local else query_endpoint(ctx)
-    local_screen = LocalJobsScreen()
     absent_states: list[str] = []
 
     def selected(listed: list[_Job]) -> list[_Job]:
@@ -263,13 +261,6 @@ def jobs(
         with parsing_response(endpoint.shown):
             return {**document, "jobs": selected(document["jobs"])}
 
-    def render_local(document: NodeJobList) -> tuple[str, list[str]]:
-        if as_json:
-            return "", []
-        placed = [] if is_all else placed_elsewhere(endpoint, document)
-        text = no_match() or local_screen.render(document, is_all=is_all, placed=placed)
-        return text, local_notes(document, is_all=is_all, placed=placed)
-
     def read() -> ClusterJobList:
         document = _fetch_jobs(endpoint, is_all=is_all)
         with parsing_response(endpoint.shown):
@@ -284,6 +275,17 @@ def jobs(
         return text, _job_notes(document)
 
     if is_local:
+        from esnode.cli.jobs.views import LocalJobsScreen, local_notes, placed_elsewhere
+
+        local_screen = LocalJobsScreen()
+
+        def render_local(document: NodeJobList) -> tuple[str, list[str]]:
+            if as_json:
+                return "", []
+            placed = [] if is_all else placed_elsewhere(endpoint, document)
+            text = no_match() or local_screen.render(document, is_all=is_all, placed=placed)
+            return text, local_notes(document, is_all=is_all, placed=placed)
+
         _print(endpoint, read_local, render_local, as_json=as_json, is_watching=is_watching)
         return
     printed = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)

@@ -1,6 +1,5 @@
 """Parses `ignore_conditions`. Imported by `esnode --help`, so the kinds are imported on use."""
 
-import difflib
 import re
 
 from esnode.base.inputs.errors import BadValue
@@ -66,6 +65,8 @@ def _parse_kind(written: str) -> str:
     words = re.split(r"[\s;]+", kind)
     if len(words) > 1 and words[0] in DIAGNOSES:
         raise BadValue("is not a kind of condition; separate entries by commas, and a part by ':'")
+    import difflib
+
     if near := difflib.get_close_matches(kind, [*DIAGNOSES, *REFUSALS], n=1):
         raise BadValue(f"is not a kind of condition; did you mean {near[0]}?")
     raise BadValue(

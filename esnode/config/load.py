@@ -4,11 +4,11 @@ Precedence, highest first: flags, environment, `esnode.toml`, defaults. Errors a
 reported together, one per line.
 """
 
-import difflib
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -390,12 +390,15 @@ def _file_names() -> dict[str, tuple[str, Parser]]:
 def unknown_key(name: str, known: Collection[str]) -> str:
     """Return the error message for an unknown key, suggesting the closest match."""
     name = shortened(name)
+    import difflib
+
     near = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
     hint = f"did you mean {near[0]}?" if near else "`esnode config show` lists the keys"
     return f"unknown key {name!r}; {hint}"
 
 
-def _environment_names() -> dict[str, tuple[Key, Parser]]:
+@cache
+def _environment_names() -> Mapping[str, tuple[Key, Parser]]:
     known: dict[str, tuple[Key, Parser]] = {}
     for key in KEYS.values():
         alias_parsers = dict(key.file_aliases)
@@ -427,6 +430,8 @@ def _unknown_variables(environment: Mapping[str, str]) -> tuple[list[str], list[
     for variable, value in sorted(environment.items()):
         if variable in known or not _may_mean_a_key(variable, value):
             continue
+        import difflib
+
         name = variable.removeprefix("ESNODE_").upper()
         near = difflib.get_close_matches(name, setting_names, n=1)
         hint = f"; did you mean ESNODE_{near[0]}?" if near else ""

@@ -7,7 +7,8 @@ from functools import partial
 from esnode.client import AgentStopped, AgentUnreachable
 from esnode.connection.channel import RELAY_COMMAND, ProcessChannel
 from esnode.connection.errors import ConnectionFailed
-from esnode.connection.relay_client import ConnectPolicy, Relay
+from esnode.connection.policy import ConnectPolicy
+from esnode.connection.relay_client import Relay
 
 _KUBECTL_SECONDS = 30
 _PODS_TRIED_MAX = 3

@@ -23,7 +23,7 @@ from esnode.config.load import (
 )
 from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.connection.errors import AgentNotFound, InvalidTarget
-from esnode.connection.relay_client import ConnectPolicy
+from esnode.connection.policy import ConnectPolicy
 
 
 @contextmanager

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Any, NamedTuple
+from typing import Any
 
 from esnode.base.clock import monotonic_seconds
 from esnode.client import (
@@ -24,6 +24,7 @@ from esnode.client import (
 )
 from esnode.connection.channel import Channel, ProcessChannel
 from esnode.connection.errors import ConnectionFailed
+from esnode.connection.policy import ConnectPolicy
 from esnode.connection.relay_server import PROTOCOL
 
 TRANSIT_SECONDS = 30.0
@@ -39,16 +40,6 @@ _ERRORS = {
     for kind in (AgentForbids, AgentRefused, AgentStopped, AgentUnreachable, ConnectionFailed)
 }
 """The errors that a relay may report, by class name."""
-
-
-class ConnectPolicy(NamedTuple):
-    """How to make a connection."""
-
-    may_prompt: bool = True
-    seconds: int = 120
-    """Time to log in. Source: sshd_config(5), the default of LoginGraceTime."""
-    reconnects: bool = False
-    """Whether a request after a lost connection connects again, without prompts."""
 
 
 class Relay:

@@ -4,7 +4,8 @@ import os
 
 from esnode.connection import kubectl, ssh
 from esnode.connection.channel import SHARED_VARIABLE, SharedChannel
-from esnode.connection.relay_client import ConnectPolicy, Relay
+from esnode.connection.policy import ConnectPolicy
+from esnode.connection.relay_client import Relay
 
 
 def connect(url: str, policy: ConnectPolicy) -> Relay:

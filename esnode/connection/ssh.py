@@ -6,7 +6,8 @@ from esnode.client import AgentForbids
 from esnode.config.sockets import SshTarget, parse_ssh_url
 from esnode.connection.channel import RELAY_COMMAND, ProcessChannel
 from esnode.connection.errors import ConnectionFailed
-from esnode.connection.relay_client import ConnectPolicy, Relay
+from esnode.connection.policy import ConnectPolicy
+from esnode.connection.relay_client import Relay
 
 _OPTIONS = (
     "-T",

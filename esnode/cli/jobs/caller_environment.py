@@ -99,10 +99,11 @@ def whole_environment() -> dict[str, str]:
     left_out = (*_SET_BY_AGENT, *_OF_THIS_LOGIN, *_OF_A_JOB, *_READ_BY_AGENT, *ports)
     if "STY" in os.environ:
         left_out += ("WINDOW",)  # set by screen; otherwise it is the user's own setting
+    patterns = [entry for entry in left_out if "*" in entry]  # each has to be compiled
     return {
         name: value
         for name, value in os.environ.items()
-        if not any(fnmatchcase(name, pattern) for pattern in left_out)
+        if name not in left_out and not any(fnmatchcase(name, pattern) for pattern in patterns)
     }
 
 

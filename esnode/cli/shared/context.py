@@ -175,7 +175,7 @@ def simulated_hardware_path(ctx: click.Context) -> Path:
 def agent_locator(ctx: click.Context, *, reconnect: bool = False) -> "AgentLocator":
     """Return the command's locator. Its connection ends with the command."""
     from esnode.connection.locator import AgentLocator
-    from esnode.connection.relay_client import ConnectPolicy
+    from esnode.connection.policy import ConnectPolicy
 
     root = ctx.find_root()
     is_completion = root.resilient_parsing

@@ -7,7 +7,6 @@ and the HTTP client are imported lazily, to keep start-up fast.
 import contextlib
 import functools
 import os
-import secrets
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -95,10 +94,6 @@ def exits_on_error(command: Callable[P, R]) -> Callable[P, R]:
 def now_unix_seconds() -> int:
     """The time that is written into certificates and records."""
     return int(unix_seconds())
-
-
-random_bytes = secrets.token_bytes
-"""Entropy source for keys."""
 
 
 def query_endpoint(ctx: click.Context, *, known: "AgentEndpoint | None" = None) -> "AgentEndpoint":

@@ -4,7 +4,6 @@ Text may come from other users or nodes, so control characters are replaced befo
 """
 
 import re
-import shutil
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -23,7 +22,11 @@ _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
 
 def terminal_width() -> int | None:
     """Return the terminal width, or None if stdout is not a terminal."""
-    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+    if not sys.stdout.isatty():
+        return None
+    import shutil
+
+    return shutil.get_terminal_size().columns
 
 
 def fitted(text: str, indent: int = 4) -> str:

@@ -12,7 +12,6 @@ from esnode.base.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_e
 from esnode.base.inputs.limits import check_size
 from esnode.base.inputs.names import parse_name
 from esnode.config.values import format_duration
-from esnode.jobs.hook.esnode_hook.shell_command import drops_added_arguments
 from esnode.jobs.model.container_command import (
     ContainerCommand,
     container_command,
@@ -310,7 +309,7 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
         yield "instrument: cannot reach into a container; run `esnode instrument` in the image"
     if spec.resume_arguments and spec.checkpoint != "app":
         yield "checkpoint.resume_args: requires checkpoint.class: app, or --checkpoint DIR"
-    if spec.resume_arguments and drops_added_arguments(spec.command):
+    if spec.resume_arguments and _drops_added_arguments(spec):
         yield (
             "checkpoint.resume_args: the shell would not pass them on; write "
             """bash -c 'PROGRAM "$@"' bash"""
@@ -347,3 +346,10 @@ def _shown(value: object) -> str:
     except TypeError:  # JSON cannot encode date keys
         text = str(value)
     return shortened(text)
+
+
+def _drops_added_arguments(spec: JobSpec) -> bool:
+    # Imported late: its package loads much of the training hook, which few submissions need.
+    from esnode.jobs.hook.esnode_hook.shell_command import drops_added_arguments
+
+    return drops_added_arguments(spec.command)

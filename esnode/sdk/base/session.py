@@ -1,7 +1,6 @@
 """An operator's keys, and the agent that relays signed records and requests to the cluster."""
 
 import json
-import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property, partial
@@ -263,6 +262,8 @@ class Session:
     def _seal(
         self, via: str, to: str, path: str, body: Mapping[str, object] | None
     ) -> Mapping[str, object]:
+        import secrets
+
         import msgspec
 
         from esnode.jobs.cluster.queries.forwarding_wire import JobRequest, seal

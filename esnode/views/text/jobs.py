@@ -13,7 +13,6 @@ from esnode.base.text import duration
 from esnode.model.documents.jobs import AnyJob, JobListSource, JobSummary, ListedJobRow
 from esnode.model.hidden_names import HIDDEN
 from esnode.model.job_states import LIVE_JOB_STATES, UNSUCCESSFUL_JOB_STATES, JobState, Phase
-from esnode.model.uncoded_text import is_time_limit_reason
 from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.columns import ALWAYS, Column
@@ -50,13 +49,6 @@ def has_ended(job: AnyJob) -> bool:
 def is_waiting(job: AnyJob) -> bool:
     """Whether a job is queued, as far as is known."""
     return last_known_state(job) == JobState.QUEUED
-
-
-def has_failed(job: ListedJobRow) -> bool:
-    """Whether a job ended before its work was done, and not at a user's request."""
-    if last_known_state(job) in (JobState.FAILED, JobState.INTERRUPTED):
-        return True
-    return last_known_state(job) == JobState.STOPPED and is_time_limit_reason(job["why"])
 
 
 def job_title(job: AnyJob) -> str:

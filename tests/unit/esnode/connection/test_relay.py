@@ -17,7 +17,8 @@ from hypothesis import strategies as st
 from esnode.client import AgentEndpoint, AgentForbids, AgentRefused, follow, request_document
 from esnode.connection import ConnectionFailed, relay_client
 from esnode.connection.channel import SharedChannel
-from esnode.connection.relay_client import ConnectPolicy, Relay
+from esnode.connection.policy import ConnectPolicy
+from esnode.connection.relay_client import Relay
 from esnode.connection.relay_server import serve
 from tests.support.examples import examples
 
