@@ -83,6 +83,7 @@ def container_cgroup(listing: str) -> str:
     hierarchy = "memory" if "memory" in paths else ""  # cgroup v1, or else v2
     path = paths.get(hierarchy, "")
     words = path.replace("/", "-").replace(".", "-").split("-")
-    if not any(len(word) == _ID_DIGITS for word in words):
+    # Podman's monitor can have the job's variables too, and runs in libpod-conmon-ID.scope.
+    if "conmon" in words or not any(len(word) == _ID_DIGITS for word in words):
         return ""
     return os.path.join(CGROUP_ROOT, hierarchy, path.lstrip("/"))

@@ -16,6 +16,7 @@ ID = "3f" * 32
         (f"0::/m.slice/libpod-{ID}.scope/container\n", f"/m.slice/libpod-{ID}.scope/container"),
         (f"5:cpu,cpuacct:/\n4:memory:/docker/{ID}\n0::/\n", f"/memory/docker/{ID}"),
         ("0::/system.slice/podman.service\n", None),
+        (f"0::/machine.slice/libpod-conmon-{ID}.scope\n", None),
         (f"4:memory:/\n0::/docker/{ID}\n", None),
     ],
 )
