@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from esnode.base.inputs.errors import BadDocument
@@ -15,6 +16,16 @@ _TOKEN = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|(?<!\S)#.*|.""")
 """An escaped character, a quoted string, a comment, or any other character."""
 _SHELL_CHARACTERS = frozenset("|&;<>()$`*?[{~")
 _SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
+_SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`")
+_SETS_UP_SHELL = re.compile(
+    r"""(?:\w+=\S*\s*)*  # assignments, and then nothing or one of these commands
+    (?: (?:export|declare|unset|set|shopt|alias|ulimit|umask|cd|pushd|popd|deactivate|workon)(?:\s.*)?
+      | (?:conda|mamba|micromamba|pyenv)\s+(?:de)?activate(?:\s.*)?
+      | module\s+(?:load|add|unload|purge|use)(?:\s.*)?
+      | (?:source|\.)\s+(?:\S*/)?(?:activate|conda\.sh)(?:\s.*)?
+    )?""",
+    re.VERBOSE,
+)
 
 
 class ListedCommand(NamedTuple):
@@ -53,7 +64,25 @@ def _parse(number: int, line: str) -> ListedCommand | None:
         raise BadDocument(f"line {number} ends with a backslash; write each command on one line")
     if "'" in tokens or '"' in tokens:
         raise BadDocument(f"line {number} has a quotation mark that is not closed")
+    _check_own_effect(number, tokens)
     has_expansion = any(token[0] == '"' and ("$" in token or "`" in token) for token in tokens)
     if has_expansion or _SHELL_START.match(text) or not _SHELL_CHARACTERS.isdisjoint(tokens):
         return ListedCommand(number, ("bash", "-c", text), text)
     return ListedCommand(number, tuple(shlex.split(text)), "")
+
+
+def _check_own_effect(number: int, tokens: Sequence[str]) -> None:
+    """Refuse a line of a shell script that needs the shell to outlive it."""
+    # Quoted text stays a word, but must not look like an operator or a second word.
+    plain = "".join(re.sub(r"[\s;&|'\"]", "", one) if len(one) > 1 else one for one in tokens)
+    plain = _SUBSTITUTION.sub("_", plain).strip()
+    if plain.endswith("&") and not plain.endswith("&&"):
+        raise BadDocument(
+            f"line {number} ends with `&`, so its job would end at once and stop the program. "
+            "Remove the `&`: the queue runs the jobs side by side"
+        )
+    if all(_SETS_UP_SHELL.fullmatch(part.strip()) for part in re.split(r"&&|\|\||;", plain)):
+        raise BadDocument(
+            f"line {number} only sets up a shell, and each line is a job with a shell of its own. "
+            "Run that line in your shell before you submit, or join it to each command with `&&`"
+        )

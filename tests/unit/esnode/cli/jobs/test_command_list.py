@@ -34,6 +34,37 @@ def test_a_line_with_shell_syntax_runs_in_bash(tmp_path, line):
 
 
 @pytest.mark.parametrize(
+    "line",
+    [
+        "LR=0.1", "A='x y; z' B=$(date +%s)", "export LR=0.1", "cd runs", "set -e",
+        "source venv/bin/activate", '. "$HOME/my env/bin/activate"', "conda activate ml",
+        "module load cuda", "cd x && source .venv/bin/activate; export A=1;",
+    ],
+)  # fmt: skip
+def test_a_line_that_only_sets_up_a_shell_is_refused(tmp_path, line):
+    with pytest.raises(BadDocument, match="line 2 only sets up a shell"):
+        words_of(tmp_path, f"#!/bin/bash\n{line}\n./train 1\n".encode())
+
+
+@pytest.mark.parametrize("line", ["./train 1 > 1.log 2>&1 &", "./a & ./b&  # two"])
+def test_a_line_that_ends_in_the_background_is_refused(tmp_path, line):
+    with pytest.raises(BadDocument, match="line 1 ends with `&`"):
+        words_of(tmp_path, line.encode())
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "LR=0.1 ./train", "source env.sh && ./train", "source run1.sh", "./a & ./b; wait",
+        "source venv/bin/activate; python a.py", "cd x && make", "a 2>&1", "echo '&'", "echo \\&",
+        "settle", "cdk deploy", "conda run -n ml python a.py", "A=1 source activate.py.sh",
+    ],
+)  # fmt: skip
+def test_a_line_that_runs_a_program_is_accepted(tmp_path, line):
+    assert len(words_of(tmp_path, line.encode())) == 1
+
+
+@pytest.mark.parametrize(
     ("text", "error"),
     [
         ("# nothing\n\n", "has no command"),
