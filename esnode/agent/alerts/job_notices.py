@@ -19,13 +19,19 @@ from esnode.control.alerts.delivery import Notification, Receiver
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import Result
-from esnode.model.job_states import Phase
+from esnode.model.job_states import OWNED_PHASES, Phase
 
 log = structlog.get_logger("esnode.alerts")
 
 FILE_NAME = "job-notices.json"
 GATHER_SECONDS = 60.0
 """A sweep's jobs end close together, so one message covers a user's ends of this period."""
+_BURST_COUNT = 6
+_REFILL_SECONDS = 3600.0
+"""A user gets a burst of messages and then one an hour, so at most 30 a day. Notices share their
+URLs with alerts, and ntfy.sh refuses all messages after 250 a day."""
+_KEPT_FOR_LAST_COUNT = 3
+"""The part of the burst that only the end of a user's last job may use."""
 _JOBS_NAMED_MAX = 5
 _VERBS = {
     Result.FAILED: "failed",
@@ -39,6 +45,8 @@ _VERBS = {
 class _Delivered(msgspec.Struct):
     ends: dict[str, float] = {}
     """By job ID: the Unix time of the last end that every webhook has accepted."""
+    refilled_at: dict[str, float] = {}
+    """By UID: the Unix time from which the user has a whole burst of messages again."""
 
 
 def needs_notice(job: Job) -> bool:
@@ -113,6 +121,7 @@ class JobNotices:
         self._node_name = node_name
         self._file = StateFile(state_folder / FILE_NAME, _Delivered)
         self._delivered: dict[str, float] = {}
+        self._refilled_at: dict[str, float] = {}
         self._due: dict[tuple[str, float], Job] = {}
         """By job ID and time: the ends that some webhook has not accepted yet."""
         self._accepted: dict[Receiver, set[tuple[str, float]]] = {hook: set() for hook in webhooks}
@@ -127,7 +136,8 @@ class JobNotices:
 
     async def run(self) -> None:
         """Deliver until cancelled. A failed delivery is repeated after each period."""
-        self._delivered = (await self._file.load()).ends
+        stored = await self._file.load()
+        self._delivered, self._refilled_at = stored.ends, stored.refilled_at
         await self._work.started.wait()
         for job in self._work.job_table:
             self.job_changed(job)
@@ -136,11 +146,37 @@ class JobNotices:
                 self._has_news = trio.Event()
                 await self._has_news.wait()
             await trio.sleep(GATHER_SECONDS)
-            ends = dict(self._due)
-            async with trio.open_nursery() as nursery:
-                for webhook in self._webhooks:
-                    nursery.start_soon(self._deliver, webhook, ends)
-            await self._record(set.intersection(*self._accepted.values()))
+            if ends := self._ends_to_tell():
+                await self._tell(ends)
+
+    def _ends_to_tell(self) -> dict[tuple[str, float], Job]:
+        """Return the due ends of the users who may get a message now. The others' ends gather."""
+        now = unix_seconds()
+        # The upper bound keeps a backward step of the clock from silencing a user.
+        self._refilled_at = {
+            uid: min(seconds, now + _BURST_COUNT * _REFILL_SECONDS)
+            for uid, seconds in self._refilled_at.items()
+            if seconds > now
+        }
+        unfinished = self._work.job_table.held(*OWNED_PHASES)
+        expect_more = {job.owner.uid for job in unfinished if job.spec and job.spec.notifies}
+
+        def may_tell(uid: int) -> bool:
+            used_count = (self._refilled_at.get(str(uid), now) - now) / _REFILL_SECONDS
+            kept_count = _KEPT_FOR_LAST_COUNT if uid in expect_more else 0
+            return used_count + 1 <= _BURST_COUNT - kept_count
+
+        return {end: job for end, job in self._due.items() if may_tell(job.owner.uid)}
+
+    async def _tell(self, ends: dict[tuple[str, float], Job]) -> None:
+        before = {webhook: set(accepted) for webhook, accepted in self._accepted.items()}
+        async with trio.open_nursery() as nursery:
+            for webhook in self._webhooks:
+                nursery.start_soon(self._deliver, webhook, ends)
+        told = (end for hook in self._webhooks for end in self._accepted[hook] - before[hook])
+        for uid in {str(ends[end].owner.uid) for end in told}:
+            self._refilled_at[uid] = self._refilled_at.get(uid, unix_seconds()) + _REFILL_SECONDS
+        await self._record(set.intersection(*self._accepted.values()))
 
     async def _deliver(self, webhook: Receiver, ends: dict[tuple[str, float], Job]) -> None:
         by_user: dict[int, dict[tuple[str, float], Job]] = {}
@@ -167,7 +203,7 @@ class JobNotices:
         }
         for accepted in self._accepted.values():
             accepted &= self._due.keys()
-        await self._file.save(_Delivered(self._delivered))
+        await self._file.save(_Delivered(self._delivered, self._refilled_at))
 
     def _notification(self, jobs: Sequence[Job]) -> Notification:
         node = self._node_name()
