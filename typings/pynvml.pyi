@@ -142,6 +142,10 @@ NVML_TEMPERATURE_THRESHOLD_MEM_MAX: int
 NVML_TEMPERATURE_THRESHOLD_SHUTDOWN: int
 NVML_TEMPERATURE_THRESHOLD_SLOWDOWN: int
 
+NVML_COMPUTEMODE_DEFAULT: int
+NVML_COMPUTEMODE_EXCLUSIVE_THREAD: int
+NVML_COMPUTEMODE_PROHIBITED: int
+NVML_COMPUTEMODE_EXCLUSIVE_PROCESS: int
 NVML_CLOCK_GRAPHICS: int
 NVML_CLOCK_SM: int
 NVML_CLOCK_MEM: int
@@ -212,6 +216,7 @@ def nvmlDeviceGetVbiosVersion(handle: c_nvmlDevice_t) -> str: ...
 def nvmlDeviceGetMemoryAffinity(
     handle: c_nvmlDevice_t, nodeSetSize: int, scope: int
 ) -> Sequence[int]: ...
+def nvmlDeviceGetComputeMode(handle: c_nvmlDevice_t) -> int: ...
 def nvmlDeviceGetPersistenceMode(handle: c_nvmlDevice_t) -> int: ...
 def nvmlDeviceGetUtilizationRates(handle: c_nvmlDevice_t) -> c_nvmlUtilization_t: ...
 def nvmlDeviceGetMemoryInfo(

@@ -327,7 +327,7 @@ class WorkloadManager:
         self.deps.meter.take(snapshot, [job for job in self.live_jobs() if job.id not in earlier])
         workloads = self.inventory.workloads(snapshot)
         self.others.update(snapshot, workloads)
-        self._shared_memory.observe(snapshot, workloads)
+        self._shared_memory.observe(snapshot, self.job_table.occupying(), workloads)
         for workload in workloads:
             if workload.job and workload.id not in earlier:
                 self.deps.meter.take_gpu_use(workload.job, snapshot, partial(used_bytes, workload))

@@ -406,6 +406,14 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="each node applies --at-most to its own jobs alone",
         inject=_returning("esnode.jobs.cluster.queue.queue_exchange:QueueExchange._partners", []),
     ),
+    "silent-jobs-uncounted": Mutant(
+        summary="a job loses its place in --at-most while its agent is down",
+        inject=_returning("esnode.jobs.cluster.queue.silent_jobs:SilentJobs.by_node", {}),
+    ),
+    "silent-jobs-forgotten": Mutant(
+        summary="a restarted agent does not look for the backups of a silent node's jobs",
+        inject=_returning("esnode.jobs.cluster.queue.silent_jobs:_may_run", False),
+    ),
     "queues-not-shared": Mutant(
         summary="each node serves its own queue first",
         inject=lambda: patch(

@@ -53,7 +53,13 @@ def pipeline(life: Cluster, node: str, end: str, fault: str) -> None:
     jobs.clear()
 
 
-@operation("pipelines", 1, node=NODES, gpus=(0, 1), fault=("none", "agent-kill", "move", "drain"))
+@operation(
+    "pipelines",
+    1,
+    node=NODES,
+    gpus=(0, 1),
+    fault=("none", "agent-kill", "agent-down", "both-down", "move", "drain"),
+)
 def limited_sweep(life: Cluster, node: str, gpus: int, fault: str) -> None:
     """Submit runs with --at-most on all nodes, behind two that fit none. End them one by one."""
     jobs = _Jobs(life, node)
@@ -162,6 +168,8 @@ class _Jobs:
         life, login = self._life, self.login
         if fault == "agent-kill":
             operations.restart(life, login.name, "kill")
+        elif fault in ("agent-down", "both-down"):
+            self._pause_agent_of(running, restarts_others=fault == "both-down")
         elif fault == "partition":
             operations.isolate(life, login.name)
             wait(life, 70)  # longer than a predecessor may be missing from nodes that all answer
@@ -183,6 +191,20 @@ class _Jobs:
         elif fault == "recover-first":
             self._lose(life.process(running)[0])
         wait(life, 2 * _EVENT_SECONDS)
+
+    def _pause_agent_of(self, running: str, *, restarts_others: bool) -> None:
+        """Stop a running job's agent for a while, as for an upgrade. Its jobs keep their places."""
+        life = self._life
+        server, _ = life.process(running)
+        before = set(self.running())
+        operations.down(life, server.name, "stop")
+        for other in (self.login, *self.others) if restarts_others else ():
+            if other is not server:
+                operations.restart(life, other.name, "stop")
+        wait(life, _START_SECONDS)
+        if len(self.running()) > max(_AT_MOST, len(before)):
+            life.fail("at-most", f"{self.running()} run at once, while {server.name} is silent")
+        operations.up(life, server.name)
 
     def _lose(self, server: Server) -> None:
         life = self._life

@@ -39,6 +39,7 @@ from esnode.jobs.cluster.queue.cluster_scheduler import CAPACITY_RPC, ClusterSch
 from esnode.jobs.cluster.queue.feasibility import FEASIBILITY_RPC, FeasibilityChecker
 from esnode.jobs.cluster.queue.predecessor_watch import PredecessorWatch
 from esnode.jobs.cluster.queue.queue_exchange import QUEUE_RPC, QueueExchange
+from esnode.jobs.cluster.queue.silent_jobs import SilentJobs
 from esnode.jobs.cluster.recovery.backup_sender import BackupSender
 from esnode.jobs.cluster.recovery.backup_store import BackupStore
 from esnode.jobs.cluster.recovery.backups import BACKUP_RPC, CLOSINGS_RPC
@@ -130,7 +131,12 @@ def make_migration_service(
     cluster.rpc_handlers[FEASIBILITY_RPC] = checker.answer
     cluster.rpc_handlers[PREFLIGHT_RPC] = PreflightServer(inbound.admission).answer
     exchange = QueueExchange(
-        work=work, scheduler=local_scheduler, peers=peers, clock=boottime_seconds
+        work=work,
+        scheduler=local_scheduler,
+        peers=peers,
+        clock=boottime_seconds,
+        roster=peers.roster,
+        silent_jobs=SilentJobs(held_jobs=recovery.held_jobs, clock=boottime_seconds),
     )
     cluster.rpc_handlers[QUEUE_RPC] = exchange.answer
     scheduler = ClusterScheduler(

@@ -367,12 +367,18 @@ def _apply_limits(document: SpecDocument, options: SubmitOptions) -> None:
         document["memory"] = _size("--mem", memory, "MiB for megabytes, as Slurm reads it")
     if (cpus := options.get("cpus")) is not None:
         document["cpus"] = cpus
+    if options.get("shared"):
+        document.setdefault("devices", {}).setdefault("gpu", 1)
     if (gpu_memory := options.get("gpu_memory")) is not None:
         if not document.get("devices", {}).get("gpu"):
             fail("--gpu-memory: the job has no GPU. Add --gpus N.", code=EXIT_USAGE)
         # A card that is sold with 80 GB reports a little less than 80 GiB.
         decimal = re.sub(r"(?i)(?<=[0-9])g$", "GB", gpu_memory)
-        document["devices"]["gpu_memory"] = _size("--gpu-memory", decimal, "GB for gigabytes")
+        is_from_nvidia_smi = decimal.strip().isdecimal() and len(decimal.strip()) > 3
+        unit = (
+            "MiB for mebibytes, as nvidia-smi shows" if is_from_nvidia_smi else "GB for gigabytes"
+        )
+        document["devices"]["gpu_memory"] = _size("--gpu-memory", decimal, unit)
     if options.get("shared"):
         _share_gpu(document)
     if options.get("node"):
@@ -396,7 +402,7 @@ def _share_gpu(document: SpecDocument) -> None:
     if devices.get("gpu") != 1 or not devices.get("gpu_memory"):
         fail(
             "--shared needs one GPU and the most GPU memory that the job uses, as in "
-            "`--gpus 1 --gpu-memory 6GB --shared`.",
+            "`--shared --gpu-memory 6GB`.",
             code=EXIT_USAGE,
         )
     devices["shared"] = True

@@ -3,11 +3,12 @@
 import json
 import math
 import os
+import re
 import shlex
 import shutil
 import sys
 from functools import partial
-from typing import TYPE_CHECKING, Unpack, cast
+from typing import TYPE_CHECKING, Any, Unpack, cast
 
 import click
 
@@ -110,6 +111,16 @@ class _FlagOrVariable(click.Option):
 _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_refuse_unsupported)
 
 
+class _GpuCount(click.IntRange):
+    """A whole number, with advice for those who know fractional GPUs from other schedulers."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if isinstance(value, str) and re.fullmatch(r"0?\.[0-9]+", value):
+            advice = "For a part of a GPU, give its memory: `--shared --gpu-memory 20GB`."
+            self.fail(f"{value} is not a whole number. {advice}", param, ctx)
+        return super().convert(value, param, ctx)
+
+
 @click.command(cls=_SubmitCommand)
 @click.argument("file", required=False, metavar="[FILE]")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
@@ -124,7 +135,7 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
 @click.option(
     "--gpus",
     "-G",
-    type=click.IntRange(0, 16),
+    type=_GpuCount(0, 16),
     metavar="N",
     help="Number of GPUs; default: none.",
 )

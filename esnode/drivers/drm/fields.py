@@ -26,7 +26,13 @@ from esnode.model.readings.host import Absence
 
 Number = TypeVar("Number", int, float)
 
-_NVIDIA_ONLY = ("performance_state", "is_mig_enabled", "is_persistence_enabled", "board_id")
+_NVIDIA_ONLY = (
+    "performance_state",
+    "is_mig_enabled",
+    "is_persistence_enabled",
+    "compute_mode",
+    "board_id",
+)
 """NVIDIA-only fields, not reported as missing for other vendors."""
 
 

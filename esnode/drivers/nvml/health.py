@@ -13,7 +13,7 @@ import pynvml
 from cluster.base.structs import replace
 from esnode.drivers.nvml.fields import NvmlFieldReader, Values
 from esnode.drivers.nvml.identity import PRE_AMPERE
-from esnode.model.readings.gpu import EccCount, GpuIdentity
+from esnode.model.readings.gpu import EXCLUSIVE, PROHIBITED, EccCount, GpuIdentity
 
 _ERRORS = (
     ("corrected", pynvml.NVML_MEMORY_ERROR_TYPE_CORRECTED),
@@ -168,13 +168,23 @@ def _take_numbers(
     return {what: fields.take(what, ask, fields.handle) for what, ask in functions.items()}
 
 
+_COMPUTE_MODES = {
+    pynvml.NVML_COMPUTEMODE_DEFAULT: "DEFAULT",
+    pynvml.NVML_COMPUTEMODE_EXCLUSIVE_THREAD: EXCLUSIVE,
+    pynvml.NVML_COMPUTEMODE_EXCLUSIVE_PROCESS: EXCLUSIVE,
+    pynvml.NVML_COMPUTEMODE_PROHIBITED: PROHIBITED,
+}
+
+
 def read_modes(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
-    """Read persistence mode and MIG mode."""
+    """Read persistence mode, MIG mode and compute mode."""
     persistence = fields.take(
         "is_persistence_enabled", pynvml.nvmlDeviceGetPersistenceMode, fields.handle
     )
     mig = fields.take("is_mig_enabled", pynvml.nvmlDeviceGetMigMode, fields.handle)
+    compute = fields.take("compute_mode", pynvml.nvmlDeviceGetComputeMode, fields.handle)
     return {
         "is_persistence_enabled": None if persistence is None else bool(persistence),
         "is_mig_enabled": None if mig is None else bool(mig[0]),
+        "compute_mode": None if compute is None else _COMPUTE_MODES.get(compute),
     }

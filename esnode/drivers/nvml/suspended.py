@@ -17,7 +17,7 @@ SUSPENDED = Absence(
 _KEPT_FIELDS = (
     "memory_total_bytes", "power_limit_default_watts", "power_limit_min_watts",
     "power_limit_max_watts", "is_limit_read_only", "are_memory_owners_hidden",
-    "is_persistence_enabled",
+    "is_persistence_enabled", "compute_mode",
 )  # fmt: skip
 """What cannot change while the GPU is suspended, and a job or a budget needs to know."""
 

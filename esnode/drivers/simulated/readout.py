@@ -106,6 +106,7 @@ def nameplate(identity: GpuIdentity, part_key: str) -> GpuReading:
         pcie_link_width_max=PCIE_LINK_WIDTH,
         pcie_replays_total=0,
         is_persistence_enabled=True,
+        compute_mode="DEFAULT",
         is_mig_enabled=False if model.is_mig_supported else None,
         absent=_absent(model),
     )

@@ -12,9 +12,9 @@ import trio
 from cluster.base.structs import replace
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
 from esnode.model.readings.gpu import GpuReading
+from esnode.model.readings.gpu_work import MPS_SERVER
 
 ANSWER_SECONDS = 5.0
-_MPS_SERVER = "nvidia-cuda-mps"
 """The server of CUDA's Multi-Process Service. It outlives its clients, so it is not work."""
 
 _Describe = Callable[[str, GpuReading], str]
@@ -77,6 +77,6 @@ def _describe_work(sharer_pids: Collection[int], gpu: str, reading: GpuReading) 
     # Utilization lags behind an exit, and would make a desktop's processes count as work.
     for process in replace(reading, utilization_ratio=None).work_processes:
         name = process.name or "a hidden process"
-        if _MPS_SERVER not in name and process.pid not in sharer_pids:
+        if MPS_SERVER not in name and process.pid not in sharer_pids:
             return f"{name} (pid {process.pid}) still uses {gpu}"
     return ""

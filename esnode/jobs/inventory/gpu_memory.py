@@ -11,7 +11,7 @@ def reports_process_memory(reading: GpuReading) -> bool:
     ):
         return False
     # A process without a name is in a PID namespace that the agent cannot see.
-    return reading.memory_total_bytes is not None and all(
+    return all(
         process.memory_used_bytes is not None and process.name is not None
         for process in (*reading.work_processes, *reading.unlisted_processes)
     )

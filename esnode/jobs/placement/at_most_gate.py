@@ -1,12 +1,13 @@
 """Keeps this node's jobs out of the queue's order while their `at_most` is reached. No I/O."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 from itertools import chain
 
 import msgspec
 
 from cluster.base.structs import dataclass
+from esnode.base.inputs.errors import shortened_list
 from esnode.base.text import counted
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
@@ -42,11 +43,13 @@ class AtMostGate:
         job_table: JobTable,
         reserved: Collection[Job],
         peer_reports: Iterable[QueueReport],
+        silent_jobs: Mapping[str, Sequence[LimitedJob]],
         is_stuck: Callable[[Job], bool],
         now: float,
     ) -> None:
         """`reserved` are the jobs for which this node keeps capacity, inbound or already queued."""
         remote = [job for report in peer_reports for job in report.limited_jobs]
+        remote += chain.from_iterable(silent_jobs.values())
         self._follow_departures(job_table, remote, now)
         moving = [job for _, job in self._departures.values()]
         moving += (_describe(job, is_reserved=True) for job in reserved if _has_resources(job))
@@ -55,7 +58,7 @@ class AtMostGate:
         self._stuck = frozenset(
             job.id for job in tried if job.phase is Phase.QUEUED and is_stuck(job)
         )
-        inputs = job_table, job_table.revision, moving, remote, self._stuck
+        inputs = job_table, job_table.revision, moving, remote, silent_jobs, self._stuck
         if inputs == self._inputs:
             return
         self._inputs = inputs
@@ -65,7 +68,7 @@ class AtMostGate:
         self.listed = tuple(own[:LIMITED_JOBS_MAX])
         admitted = {job.job: job for job in admitted_jobs(chain(own, remote))}
         self._admitted = {job.id: admitted[job.id] for job in jobs if job.id in admitted}
-        self.reasons = {job.id: _reason(job) for job in jobs if job.id not in admitted}
+        self.reasons = {job.id: _reason(job, silent_jobs) for job in jobs if job.id not in admitted}
 
     def _follow_departures(
         self, job_table: JobTable, remote: Collection[LimitedJob], now: float
@@ -108,10 +111,15 @@ def _describe(job: Job, *, is_reserved: bool = False, is_stuck: bool = False) ->
     )
 
 
-def _reason(job: Job) -> str:
+def _reason(job: Job, silent_jobs: Mapping[str, Sequence[LimitedJob]]) -> str:
     assert job.spec is not None
     limit = job.spec.at_most
-    return (
-        f"--at-most {limit}: {user_of(job.owner)} already has {counted(limit, 'job')} with that "
-        "option running or ahead in the queue"
+    user = user_of(job.owner)
+    reason = (
+        f"--at-most {limit}: {user} already has {counted(limit, 'job')} with that option running "
+        "or ahead in the queue"
     )
+    silent = [node for node, jobs in silent_jobs.items() if any(one.user == user for one in jobs)]
+    if silent:
+        reason += f"; jobs on {shortened_list(silent)} count until the node answers or is recovered"
+    return reason

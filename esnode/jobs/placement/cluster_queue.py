@@ -47,6 +47,7 @@ from esnode.jobs.placement.rules.queue_report import (
     Allocation,
     Group,
     Hold,
+    LimitedJob,
     QueueReport,
     within_size_limit,
 )
@@ -96,6 +97,8 @@ class ClusterQueue:
     cluster: ClusterSide = field(default_factory=Standalone)
     peers: Mapping[str, PeerQueue] = field(default_factory=dict)
     """By node ID."""
+    silent_jobs: Mapping[str, Sequence[LimitedJob]] = field(default_factory=dict)
+    """The jobs with `at_most` that may still run on nodes that do not answer, by node name."""
     held_for_peers: tuple[Hold, ...] = ()
     """What the peers say that their jobs hold here. A node without waiting jobs has no plan."""
     outside_gpus: tuple[tuple[str, int], ...] = ()
@@ -177,7 +180,12 @@ class ClusterQueue:
         left_out = frozenset(job.id for job in reserved).union(waiting_for_folders(job_table))
         peer_reports = (peer.report for peer in self.peers.values())
         self.at_most.update(
-            job_table, reserved, peer_reports, partial(self._is_stuck, machine), now
+            job_table,
+            reserved,
+            peer_reports,
+            self.silent_jobs,
+            partial(self._is_stuck, machine),
+            now,
         )
         self._regroup(job_table, left_out.union(self.at_most.reasons), now)
         self._pass_over_stalled(now)
@@ -325,7 +333,7 @@ class ClusterQueue:
                 _Claim(turn.owner, turn.group.key, turn.node),
                 listed_job(turn.group, turn.job_index).job,
             )
-            for turn in self.plan.turns
+            for turn in (*self.plan.turns, *self._sharing.joins)
             # Only its own node knows whether a leaving job waits for another migration.
             if turn.is_start and (turn.owner == self.own_id or not turn.group.is_leaving)
         ]
@@ -417,11 +425,12 @@ class ClusterQueue:
         left = self.gpus_left(request.user)
         if self.is_starting(job_id) or not is_waiting:  # the limit was checked before
             left = max(1, left)
-        is_in_order = is_waiting or job_id in self._sharing.awaited_ahead
+        is_in_order = is_waiting or job_id in self._sharing.ahead_of
+        kept = self._sharing.kept_gpus(job_id, self.own_id, request.gpu_memory_bytes)
         return replace(
             request,
             user_gpus_left=None if left == math.inf else max(0, int(left)),
-            awaited_gpus=self._sharing.awaited_gpus(job_id, self.own_id) if is_in_order else (),
+            awaited_gpus=kept if is_in_order else (),
         )
 
     def holds_on(self, node_id: str) -> tuple[Hold, ...]:

@@ -29,7 +29,7 @@ from esnode.jobs.placement.rules.queueing import effective_priority
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.topology import groups_of
 from esnode.model.job_states import OWNED_PHASES, Phase
-from esnode.model.readings.gpu import GpuReading
+from esnode.model.readings.gpu import PROHIBITED, GpuReading
 from esnode.model.readings.gpu_capabilities import LimitControl
 from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry.first_readings import unread_gpus
@@ -136,24 +136,20 @@ def machine_of(
         for uuid in job.gpus:
             holders.setdefault(uuid, []).append(job)
     groups = groups_of(snapshot.gpus)
-    gpus = tuple(
-        replace(
-            _with_unified_memory(
-                _without_ignored_margin(
-                    _gpu_capacity(
-                        gpu, holders.get(gpu.uuid, ()), refusals.get(gpu.uuid, ""), power
-                    ),
-                    snapshot,
-                ),
-                snapshot,
-            ),
-            foreign=other_holders(workloads, gpu.uuid, only_scheduled=gpu.uuid in holders),
-            shares=_shares(holders.get(gpu.uuid, ()), gpu.uuid, workloads),
-            island=groups.islands.get(gpu.uuid),
-            switch=groups.switches.get(gpu.uuid),
+
+    def describe(state: GpuState) -> GpuCapacity:
+        uuid = state.uuid
+        jobs = holders.get(uuid, ())
+        gpu = replace(
+            _gpu_capacity(state, jobs, refusals.get(uuid, ""), power),
+            foreign=other_holders(workloads, uuid, only_scheduled=uuid in holders),
+            shares=_shares(jobs, uuid, workloads),
+            island=groups.islands.get(uuid),
+            switch=groups.switches.get(uuid),
         )
-        for gpu in snapshot.gpus
-    )
+        return _with_unified_memory(_without_ignored_margin(gpu, snapshot), snapshot)
+
+    gpus = tuple(map(describe, snapshot.gpus))
     memory = snapshot.memory
     cpu = snapshot.cpu
     specs = [job.spec for job in live if job.spec is not None]
@@ -226,6 +222,8 @@ def _gpu_capacity(
     promised = max(lowest or 0.0, *minimums) if minimums else 0.0
     if reading.is_mig_enabled:
         refusal = refusal or "MIG mode is enabled, and jobs need whole GPUs"
+    if reading.compute_mode == PROHIBITED:
+        refusal = refusal or "its compute mode is PROHIBITED"
     total_bytes, used_bytes = _memory_beside_desktop(reading)
     baseline = reading.memory_reserved_bytes
     if reading.identity.is_superchip and reading.processes is not None and not reading.has_work:
@@ -246,6 +244,7 @@ def _gpu_capacity(
         holders=holders,
         holder_name=jobs[0].name if jobs else "",
         reports_process_memory=reports_process_memory(reading),
+        takes_one_process=reading.takes_one_process,
         margin_celsius=reading.temperature_margin_celsius,
         draw_watts=lowest if has_cap else reading.power_watts,
         promised_watts=promised,
@@ -258,9 +257,15 @@ def _gpu_capacity(
 
 def _with_unified_memory(gpu: GpuCapacity, snapshot: Snapshot) -> GpuCapacity:
     """Give the GPU of a DGX Spark the size of the host's memory, because it has none of its own."""
-    if gpu.memory_total_bytes is None and "GB10" in gpu.model.split() and snapshot.memory:
-        return replace(gpu, memory_total_bytes=snapshot.memory.total_bytes)
-    return gpu
+    memory = snapshot.memory
+    if gpu.memory_total_bytes is not None or "GB10" not in gpu.model.split() or memory is None:
+        return gpu
+    if memory.total_bytes is None or memory.usable_bytes is None:
+        return replace(gpu, memory_total_bytes=memory.total_bytes, reports_process_memory=False)
+    # What the CPU's programs use is not there for shared jobs.
+    used_by_jobs = sum(share.used_bytes for share in gpu.shares)
+    baseline = max(0, memory.total_bytes - memory.usable_bytes - used_by_jobs)
+    return replace(gpu, memory_total_bytes=memory.total_bytes, memory_baseline_bytes=baseline)
 
 
 def _without_ignored_margin(gpu: GpuCapacity, snapshot: Snapshot) -> GpuCapacity:

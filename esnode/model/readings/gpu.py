@@ -10,7 +10,7 @@ from esnode.model.readings.gpu_capabilities import (
     limit_control,
     measures_draw,
 )
-from esnode.model.readings.gpu_work import is_background
+from esnode.model.readings.gpu_work import MPS_SERVER, is_background
 from esnode.model.readings.host import Absence
 
 EVERYTHING = "everything"
@@ -22,6 +22,9 @@ _IDLE_PERFORMANCE_STATE = 8
 _DESKTOP_OVERHEAD_BYTES = 1024**3
 """Beside a desktop, this much memory without an owner is frame buffers and unlisted programs."""
 # Below this temperature, an idle GPU's thermal slowdown flag is taken to be false.
+EXCLUSIVE = "EXCLUSIVE_PROCESS"
+PROHIBITED = "PROHIBITED"
+"""The compute modes that admit one process, and none."""
 _COLD_CELSIUS = 55
 _UNKNOWN_LIMIT_WATTS_MAX = 5000.0
 """The highest plausible draw of a GPU that reports no limit."""
@@ -239,6 +242,8 @@ class GpuReading:
     pcie_replays_total: int | None = None
     is_persistence_enabled: bool | None = None
     is_mig_enabled: bool | None = None
+    compute_mode: str | None = None
+    """As `nvidia-smi` names it; None if the driver does not say."""
     processes: tuple[GpuProcess, ...] | None = None
     """``None`` when the driver cannot list them; ``()`` when there are none."""
     unlisted_process_count: int = 0
@@ -268,6 +273,13 @@ class GpuReading:
             has_draw=measures_draw(self.power_watts, self.absent),
             has_memory_owners=not self.are_memory_owners_hidden,
         )
+
+    @property
+    def takes_one_process(self) -> bool:
+        """Whether the driver refuses a second process. An MPS server admits many clients."""
+        names = (process.name or "" for process in self.processes or ())
+        has_mps = any(name.startswith(MPS_SERVER) for name in names)
+        return self.compute_mode == EXCLUSIVE and not has_mps
 
     @property
     def slowdown_reasons(self) -> tuple[str, ...] | None:

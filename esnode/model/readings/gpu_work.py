@@ -6,7 +6,8 @@ _DESKTOP_BYTES_MAX = _GIB
 _DISPLAY_SERVER_BYTES_MAX = 3 * _GIB
 """A display server holds the buffers of every window on every monitor."""
 _DISPLAY_SERVERS = ("Xorg", "Xwayland", "gnome-shell", "kwin_", "plasmashell", "Hyprland", "sway")
-_STANDING_SERVICES = ("nvidia-cuda-mps", "gnome-remote-de", "sunshine", "rustdesk", "nxnode")
+MPS_SERVER = "nvidia-cuda-mps"
+_STANDING_SERVICES = (MPS_SERVER, "gnome-remote-de", "sunshine", "rustdesk", "nxnode")
 """These keep a compute context while they have no client. Linux cuts names to 15 characters."""
 
 

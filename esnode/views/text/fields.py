@@ -96,7 +96,7 @@ def gpu_memory(**options: Any) -> Column:
     total = numeric("MEMORY", "memory_total_bytes", scale=2**-30)
     return Column(
         name="MEMORY",
-        write=lambda row, _: f"{number(used.read(row), '', 1)}/{number(total.read(row), 'G')}",
+        write=lambda row, _: f"{number(used.read(row), '', 1)}/{number(total.read(row), 'GiB')}",
         read=used.read,
         is_right=True,
         measure=measures.NUMBER,

@@ -64,22 +64,49 @@ async def start_two(bench, life, second_bytes):
 async def test_only_the_job_above_its_memory_is_stopped(tmp_path: Path, mock_clock: MockClock):
     bench = BenchWithProcesses(tmp_path, mock_clock)
     async with bench.life() as life:
-        modest, greedy = await start_two(bench, life, 20 * GB)
+        modest, greedy = await start_two(bench, life, 79 * GB)
         await bench.run(8)
         assert life.work.find(greedy).phase is Phase.RUNNING
 
         await bench.run_until(lambda: life.work.find(greedy).phase is Phase.ENDED, 60)
 
         ended = life.work.find(greedy)
-        assert "used 18.6 GiB of a shared GPU, but declared 6 GB" in ended.reason
+        assert (
+            "used 73.6 GiB of a shared GPU that was short of memory, but declared 6 GB"
+            in ended.reason
+        )
         assert "left running" not in ended.reason
         assert life.work.find(modest).phase is Phase.RUNNING
         assert job_of(state_of(ended)) == ended
         summary = summarize(life.work.view(greedy))
-        assert summary["peak_gpu_memory_bytes"] == 20 * GB
+        assert summary["peak_gpu_memory_bytes"] == 79 * GB
         assert summary["mean_gpu_utilization_ratio"] is None
         (row,), _ = decode_job_list(encode_job_list([listed(life.work.view(greedy))], 0))
-        assert (row.mean_gpu_percent, row.peak_gpu_mebibytes) == (None, round(20 * GB / 2**20))
+        assert (row.mean_gpu_percent, row.peak_gpu_mebibytes) == (None, round(79 * GB / 2**20))
+
+
+async def test_a_job_above_its_memory_stays_while_the_gpu_has_enough(tmp_path, mock_clock):
+    bench = BenchWithProcesses(tmp_path, mock_clock)
+    async with bench.life() as life:
+        jobs = await start_two(bench, life, 60 * GB)
+
+        await bench.run(40)
+
+        assert [life.work.find(job).phase for job in jobs] == [Phase.RUNNING] * 2
+
+
+async def test_the_job_that_causes_a_shortage_is_stopped_and_not_the_largest(tmp_path, mock_clock):
+    bench = BenchWithProcesses(tmp_path, mock_clock)
+    async with bench.life() as life:
+        growing, large = await start_two(bench, life, 60 * GB)
+        await bench.run(10)
+        (gpu,) = life.work.find(large).gpus
+        sharers = tuple(zip(PIDS, (25 * GB + GB // 2, 60 * GB), strict=True))
+        bench.driver.set_load(gpu, 1.0, memory_bytes=85 * GB + GB // 2, sharers=sharers)
+
+        await bench.run_until(lambda: life.work.find(growing).phase is not Phase.RUNNING, 60)
+
+        assert life.work.find(large).phase is Phase.RUNNING
 
 
 async def test_page_gives_the_declared_and_the_used_memory(tmp_path: Path, mock_clock: MockClock):

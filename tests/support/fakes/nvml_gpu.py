@@ -39,6 +39,7 @@ def _h100_scalars() -> dict[str, int]:
         "nvmlDeviceGetArchitecture": pynvml.NVML_DEVICE_ARCH_HOPPER,
         "nvmlDeviceGetBoardId": 0x9,
         "nvmlDeviceGetPersistenceMode": 1,
+        "nvmlDeviceGetComputeMode": 0,
         "nvmlDeviceGetMarginTemperature": 46,
         "nvmlDeviceGetPowerUsage": 69_850,
         "nvmlDeviceGetEnforcedPowerLimit": 700_000,

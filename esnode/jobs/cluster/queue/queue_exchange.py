@@ -11,7 +11,7 @@ A cluster without waiting jobs therefore sends nothing, and a queue that stands 
 
 import math
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 
 import structlog
@@ -23,6 +23,7 @@ from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from esnode.base.beat import until_snapshot
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.jobs.cluster.queue.silent_jobs import SilentJobs
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.placement.cluster_queue import PeerQueue
@@ -90,6 +91,9 @@ class QueueExchange:
     scheduler: LocalScheduler
     peers: MigrationPeers
     clock: Callable[[], float]
+    roster: Callable[[], Sequence[PeerNode]]
+    """Returns every admitted peer, also one that has been down since this agent's start."""
+    silent_jobs: SilentJobs
     on_new_plan: Callable[[], None] = lambda: None
     _links: dict[NodeId, _Link] = field(default_factory=dict)
     _report: QueueReport = field(default_factory=QueueReport)
@@ -108,14 +112,35 @@ class QueueExchange:
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return the jobs that must not start before the peers' queues are known."""
         queue = self.scheduler.queue
-        if not queue.report.has_waiting_jobs or self.is_informed():
+        if not queue.report.has_waiting_jobs:
             return {}
-        groups = (group for group in queue.groups.values() if group.leaving is None)
-        jobs = [job for group in groups for job in group.jobs if not queue.is_placed_here(job)]
-        jobs += (
-            job for job in self.work.job_table.held(Phase.QUEUED) if job.spec and job.spec.at_most
-        )
-        return {job.id: ASKING for job in jobs}
+        jobs: list[JobId] = []
+        if not self.is_informed():
+            groups = (group for group in queue.groups.values() if group.leaving is None)
+            waiting = (job for group in groups for job in group.jobs)
+            jobs += (job.id for job in waiting if not queue.is_placed_here(job))
+        if not (self.is_informed() and self._counts_silent_jobs()):
+            queued = self.work.job_table.held(Phase.QUEUED)
+            jobs += (job.id for job in queued if job.spec and job.spec.at_most)
+        return dict.fromkeys(jobs, ASKING)
+
+    def _counts_silent_jobs(self) -> bool:
+        """Whether the queue has what can be known of every silent node's jobs with `at_most`."""
+        silent = self._silent_nodes()
+        by_node = self.silent_jobs.by_node(silent)
+        return self.silent_jobs.covers(silent) and by_node == self.scheduler.queue.silent_jobs
+
+    def _silent_nodes(self) -> list[PeerNode]:
+        """Return the nodes without a report, if a job of this node waits with `at_most`."""
+        queue = self.scheduler.queue
+        if all(job.is_running for job in queue.report.limited_jobs):
+            return []
+        return [
+            peer
+            for peer in self._members_among(self.roster())
+            if peer.node_id.hex() not in queue.peers
+            and not self._links.get(peer.node_id, _Link()).has_refused
+        ]
 
     def is_informed(self) -> bool:
         """Whether the plan covers the peers' queues, as far as they answer."""
@@ -209,6 +234,9 @@ class QueueExchange:
             if self._is_due(peer.node_id, link, len(partners)):
                 link.is_busy = True
                 nursery.start_soon(self._exchange, peer, link)
+        if self.is_informed() and self.silent_jobs.is_due(silent := self._silent_nodes()):
+            self.silent_jobs.is_busy = True
+            nursery.start_soon(self._look_up_silent_jobs, silent)
         if self._awaits_peers_after_restart() or (not partners and self._expects_partners()):
             return
         if self._waiting_since is not None and not self._informed.is_set():
@@ -218,16 +246,25 @@ class QueueExchange:
                 self._informed.set()
                 self.work.wake()
 
-    def _partners(self) -> list[PeerNode]:
-        """Return the live peers that share this node's order: in a large cluster, its rack's."""
+    async def _look_up_silent_jobs(self, silent: Sequence[PeerNode]) -> None:
+        await self.silent_jobs.look_up(silent)
+        self.silent_jobs.is_busy = False
+        self._refresh()
+        self.work.wake()
+
+    def _members_among(self, peers: Sequence[PeerNode]) -> list[PeerNode]:
+        """Return the peers that share this node's order: in a large cluster, its rack's."""
         own = self.peers.own()
         if own is None:
             return []
-        members = [peer for peer in self.peers.others() if not (peer.has_left or peer.is_replaced)]
+        members = [peer for peer in peers if not (peer.has_left or peer.is_replaced)]
         if len(members) >= NODES_MAX:
             members = [peer for peer in members if peer.rack == own.rack]
-        if len(members) >= NODES_MAX:
-            return []
+        return members if len(members) < NODES_MAX else []
+
+    def _partners(self) -> list[PeerNode]:
+        """Return the members with which this node exchanges reports."""
+        members = self._members_among(self.peers.others())
         # The order would give jobs their turn on a node to which they are never sent.
         return [peer for peer in members if peer.is_live and not peer.why_unsupported]
 
@@ -246,6 +283,9 @@ class QueueExchange:
             for peer in partners
             if (link := self._links.get(peer.node_id)) and link.report and self._is_current(link)
         }
+        for node_id, peer_queue in queue.peers.items():
+            self.silent_jobs.note_report(NodeId.parse(node_id), peer_queue.report)
+        queue.silent_jobs = self.silent_jobs.by_node(self._silent_nodes())
         subscribed = filter(self._is_subscribed, self._links.values())
         queue.held_for_peers = tuple(hold for link in subscribed for hold in link.held_here)
         self.scheduler.update_queue(self.work.job_table, self.work.snapshot, self.work.unix_now())
@@ -256,6 +296,7 @@ class QueueExchange:
             self._waiting_since = self.clock()
         elif not queue.report.has_waiting_jobs and self._waiting_since is not None:
             self._waiting_since = None
+            self.silent_jobs.forget()
             self._informed.set()
             self._informed = trio.Event()
         return partners

@@ -99,6 +99,8 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     """When this backup was sent, by the owner's clock, if the job was running then."""
     notifies: bool | msgspec.UnsetType = msgspec.UNSET
     """The job has `notify`, so the alert for its dead node names it."""
+    at_most: _Count | msgspec.UnsetType = msgspec.UNSET
+    """The job's `at_most`, in which it keeps its place while its node is silent."""
 
     @property
     def version(self) -> tuple[int, int, int, int]:
@@ -161,6 +163,7 @@ def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
         crashes=job.crashes_count,
         name=_text(job.name),
         notifies=job.spec.notifies or msgspec.UNSET,
+        at_most=job.spec.at_most or msgspec.UNSET,
         user=_text(job.owner.user),
         uid=job.owner.uid,
         priority=job.spec.priority,

@@ -60,6 +60,8 @@ class GpuCapacity:
     """One for each holder that shares the GPU."""
     reports_process_memory: bool = False
     """Without that, a shared job that exceeds its memory cannot be found, so none may join."""
+    takes_one_process: bool = False
+    """The driver refuses a second process, so no job may join."""
     is_set_aside: bool = False
     """The GPU is idle but reserved for a queued job."""
     yields_above: int | None = None

@@ -4,10 +4,10 @@ A *shared* job declares its GPU memory. The first one takes a whole GPU like any
 later ones join that GPU while their memory fits. Nothing isolates them from each other.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from esnode.base.text import counted, size
-from esnode.jobs.placement.rules.machine import GpuCapacity
+from esnode.jobs.placement.rules.machine import GpuCapacity, GpuShare
 from esnode.jobs.placement.rules.request import ResourceRequest
 
 CONTEXT_BYTES = 512 * 1024**2
@@ -21,21 +21,35 @@ def allowed_bytes(declared_bytes: int) -> int:
     return declared_bytes + CONTEXT_BYTES
 
 
-def left_bytes(gpu: GpuCapacity) -> int | None:
-    """Return the most memory that one more job on a shared GPU may declare; None if unknown."""
+def counted_bytes(share: GpuShare) -> int:
+    """Return the GPU memory that a shared job counts with."""
+    return max(allowed_bytes(share.declared_bytes), share.used_bytes)
+
+
+def spare_bytes(gpu: GpuCapacity) -> int | None:
+    """Return the memory of a shared GPU that no job counts with; None if unknown.
+
+    Below 0, the GPU is *short*: not every job could use the memory that it has declared.
+    """
     if gpu.memory_total_bytes is None or not gpu.reports_process_memory:
         return None
-    if len(gpu.shares) >= SHARED_JOBS_MAX:
-        return 0
     outside_jobs = (gpu.memory_used_bytes or 0) - sum(share.used_bytes for share in gpu.shares)
-    taken = max(outside_jobs, gpu.memory_baseline_bytes or 0) + sum(
-        max(allowed_bytes(share.declared_bytes), share.used_bytes) for share in gpu.shares
-    )
-    return max(0, gpu.memory_total_bytes - taken - CONTEXT_BYTES)
+    outside_jobs = max(outside_jobs, gpu.memory_baseline_bytes or 0)
+    return gpu.memory_total_bytes - outside_jobs - sum(map(counted_bytes, gpu.shares))
 
 
-def jobs_per_gpu(declared_bytes: int, gpus: Iterable[GpuCapacity]) -> int:
+def left_bytes(gpu: GpuCapacity) -> int | None:
+    """Return the most memory that one more job on a shared GPU may declare; None if unknown."""
+    if gpu.takes_one_process or len(gpu.shares) >= SHARED_JOBS_MAX:
+        return 0
+    spare = spare_bytes(gpu)
+    return None if spare is None else max(0, spare - CONTEXT_BYTES)
+
+
+def jobs_per_gpu(declared_bytes: int, gpus: Sequence[GpuCapacity]) -> int:
     """Estimate how many equal jobs fit on one of these GPUs; the most if no size is known."""
+    if gpus and all(gpu.takes_one_process for gpu in gpus):
+        return 1
     sizes = [gpu.memory_total_bytes for gpu in gpus if gpu.memory_total_bytes]
     if not sizes:
         return SHARED_JOBS_MAX
@@ -52,6 +66,8 @@ def why_not_joinable(request: ResourceRequest, gpu: GpuCapacity) -> str:
     left = left_bytes(gpu)
     if gpu.foreign:
         return f"is used by {gpu.foreign}"
+    if gpu.takes_one_process:
+        return "takes only one process, because its compute mode is EXCLUSIVE_PROCESS"
     if left is None:
         return "does not report memory per process, which sharing needs"
     if len(gpu.shares) >= SHARED_JOBS_MAX:

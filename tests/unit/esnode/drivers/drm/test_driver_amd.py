@@ -66,7 +66,7 @@ def test_every_missing_value_has_a_reason(tmp_path: Path) -> None:
 
     reported = reasons(reading)
     missing = {f.name for f in fields(reading) if getattr(reading, f.name) is None}
-    not_amds = {"performance_state", "is_mig_enabled", "is_persistence_enabled"}
+    not_amds = {"performance_state", "is_mig_enabled", "is_persistence_enabled", "compute_mode"}
     assert missing - not_amds <= set(reported)
     assert "gpu_busy_percent does not exist" in reported["utilization_ratio"]
     assert reading.identity.uuid == "PCI-0000:0c:00.0"

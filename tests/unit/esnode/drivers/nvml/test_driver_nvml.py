@@ -135,6 +135,7 @@ def test_an_idle_h100_is_read_in_base_units(gpu: StandInGpu) -> None:
         pcie_link_width_max=16,
         pcie_replays_total=9,
         is_persistence_enabled=True,
+        compute_mode="DEFAULT",
         is_mig_enabled=False,
         processes=(),
     )
@@ -188,6 +189,7 @@ SINGLE_FIELDS = [
     ("nvmlDeviceGetMaxPcieLinkWidth", "pcie_link_width_max"),
     ("nvmlDeviceGetPcieReplayCounter", "pcie_replays_total"),
     ("nvmlDeviceGetPersistenceMode", "is_persistence_enabled"),
+    ("nvmlDeviceGetComputeMode", "compute_mode"),
     ("nvmlDeviceGetMigMode", "is_mig_enabled"),
 ]
 

@@ -133,6 +133,31 @@ def test_no_job_joins_a_gpu_that_an_earlier_job_of_another_node_awaits(priority,
     assert list(order.nodes_with_room("small0", "small", GB, may_add_gpu=True)) == nodes
 
 
+@pytest.mark.parametrize(("left_gb", "kept"), [(35, [("g0",)] * 2), (65, [(), ("g0",)])])
+def test_freed_room_is_kept_for_the_first_job_of_any_node(left_gb, kept):
+    sweep = group("sweep", 1, count=2, shared_bytes=30 * GB)
+    room = SharedGpu("g0", left_gb * GB, ("sweep",))
+    reports = {
+        "n1": QueueReport(groups=(group("urgent", 9, shared_bytes=30 * GB),)),
+        "n2": QueueReport(gpu_count=1, shared_gpus=(room,), groups=(sweep,)),
+    }
+
+    order = plan_sharing(reports, QueueRules(), plan_queue(reports, QueueRules()))
+
+    assert order.kept_gpus("urgent0", "n2", 30 * GB) == ()
+    assert order.nodes_with_room("urgent0", "urgent", 30 * GB, may_add_gpu=True) == ["n2"]
+    assert [order.kept_gpus(job.job, "n2", 30 * GB) for job in sweep.jobs] == kept
+
+
+def test_an_exclusive_gpu_takes_one_shared_job():
+    gpus = gpu(0, takes_one_process=True), gpu(1, takes_one_process=True)
+
+    first, second, third = decisions([shared(name) for name in "abc"], *gpus)
+
+    assert {*first.gpus, *second.gpus} == {"g0", "g1"}
+    assert "EXCLUSIVE_PROCESS" in third.lines[0]
+
+
 def test_a_sweep_of_shared_jobs_claims_only_the_gpus_that_it_fills():
     sweep = group("small", 4, 20, shared_bytes=6 * GB, jobs_per_gpu=12)
     report = QueueReport(gpu_count=6, free_gpu_count=6, groups=(sweep,))
