@@ -19,7 +19,8 @@ _SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`")
 _SETS_UP_SHELL = re.compile(
     r"""(?:\w+=\S*\s*)*  # assignments, and then nothing or one of these commands
-    (?: (?:export|declare|unset|set|shopt|alias|ulimit|umask|cd|pushd|popd|deactivate|workon)(?:\s.*)?
+    (?: (?:export|declare|unset|set|shopt|alias|ulimit|umask|cd|pushd|popd)(?:\s.*)?
+      | (?:deactivate|workon)(?:\s.*)?
       | (?:conda|mamba|micromamba|pyenv)\s+(?:de)?activate(?:\s.*)?
       | module\s+(?:load|add|unload|purge|use)(?:\s.*)?
       | (?:source|\.)\s+(?:\S*/)?(?:activate|conda\.sh)(?:\s.*)?
