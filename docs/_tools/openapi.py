@@ -31,6 +31,7 @@ _FIELD_TYPES: dict[str, Any] = {
     "boolean": bool,
     "object": dict[str, Any],
     "strings": list[str],
+    "objects": list[dict[str, Any]],
     "numbers": list[float],
 }
 _REFERENCE = "#/components/schemas/{name}"

@@ -236,6 +236,7 @@ def describe_job(view: JobView) -> JobDocument:
         "changed_files": None,
         "conflicts": None,
         "files_warning": None,
+        "more_ids": None,
     }
 
 

@@ -8,7 +8,7 @@ start jobs. Every start is persisted first. Jobs keep running when the agent exi
 """
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -18,11 +18,10 @@ import structlog
 import trio
 
 from cluster.base.durable import StorageError
-from cluster.base.structs import replace
 from cluster.migration.queue_rules import UserLimits
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
-from esnode.base.user_directory import UserLookupTimeout, UserNames, run_user_lookup
+from esnode.base.user_directory import UserNames
 from esnode.jobs.dependencies import JobRefused, WorkloadDependencies
 from esnode.jobs.document import JobView, stop_loss
 from esnode.jobs.inventory.current import Inventory
@@ -35,13 +34,9 @@ from esnode.jobs.inventory.stray_processes import stray_process
 from esnode.jobs.inventory.usage_store import load_usage, persist_usage
 from esnode.jobs.inventory.workloads import OWN
 from esnode.jobs.legacy_tasks import Tasks
-from esnode.jobs.model.accounts import why_not_own_account
-from esnode.jobs.model.caller import caller_process
-from esnode.jobs.model.conflicts import checkpoint_directory, job_with_checkpoint
-from esnode.jobs.model.ids import JobId, is_job_id, make_job_id
+from esnode.jobs.model.ids import JobId, make_job_id
 from esnode.jobs.model.job import InvalidJobTransition, Job, Owner
 from esnode.jobs.model.journal import JobJournal, JournalUnusable
-from esnode.jobs.model.predecessors import predecessors_of, without_predecessors
 from esnode.jobs.model.records import (
     AnyRecord,
     Cancelled,
@@ -51,14 +46,11 @@ from esnode.jobs.model.records import (
     Submitted,
 )
 from esnode.jobs.model.spec import JobSpec
-from esnode.jobs.model.spec_values import PREDECESSORS_MAX
-from esnode.jobs.model.state import JobTable, encode_stored_spec
+from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.stop_loss import StopLoss
 from esnode.jobs.model.time_limits import time_limit_reason
 from esnode.jobs.model.user_limits import (
-    why_over_limits,
     why_priority_refused,
-    with_limited_defaults,
 )
 from esnode.jobs.placement.decisions import PreemptionRequest, QueueStanding, ScheduledStart
 from esnode.jobs.placement.machine import user_of
@@ -67,6 +59,7 @@ from esnode.jobs.process.expiry import run_retention
 from esnode.jobs.process.terminal import DISCONNECTED, TerminalContacts
 from esnode.jobs.shared_memory_watch import SharedMemoryWatch
 from esnode.jobs.stopping import StopRequest, resume_record, stop_record
+from esnode.jobs.submission import Submission
 from esnode.model.documents.jobs import JobExplanation
 from esnode.model.job_states import OWNED_PHASES, Phase
 from esnode.model.power_shortfall import PowerShortfall
@@ -419,86 +412,32 @@ class WorkloadManager:
 
     async def submit(self, spec: JobSpec, owner: Owner, job_id: JobId | None = None) -> Job:
         """Persist and queue a job; idempotent per job id. Raises `JobRefused`."""
-        now = self.deps.unix_clock()
-        job_id = job_id or make_job_id(now, self.deps.rng)
-        limits = self.limits_of(owner)
-        spec = with_limited_defaults(spec, limits)
-        known = self.job_table.get(job_id)
-        if known is not None:
-            return _repeated_submission(known, spec, owner)
-        await self._check_open()
-        if reason := why_over_limits(spec, user_of(owner), limits):
-            raise JobRefused(f"job not submitted: {reason}")
-        await self._check_notice_and_account(spec, owner)
-        await self._check_predecessors(predecessors_of(spec))
-        needs_own_checkpoint = caller_process(dict(spec.environment)).needs_own_checkpoint
-        directory = checkpoint_directory(spec) if needs_own_checkpoint else ""
-        peers_job = (
-            await self.deps.cluster.peers_job_with_checkpoint(spec, owner) if directory else ""
-        )
-        submitted = Submitted(
-            job=job_id,
-            epoch=1,
-            at_unix_seconds=now,
-            spec=encode_stored_spec(spec),
-            uid=owner.uid,
-            gid=owner.gid,
-            groups=owner.groups,
-            user=owner.user,
-            waits_since_unix_seconds=now,
-        )
+        job_id = job_id or self.new_id(self.unix_now())
+        (job,) = await self.submit_all({job_id: spec}, owner)
+        return job
 
-        def checked_records() -> list[AnyRecord]:
-            """Runs under the journal's lock, so that two concurrent submissions see each other."""
-            own_job = directory and job_with_checkpoint(self.job_table, directory, owner.uid)
-            if (other := own_job or peers_job) and other != job_id:
-                raise JobRefused(_checkpoint_in_use(directory, other))
-            return [submitted]
+    async def submit_all(self, specs: Mapping[JobId, JobSpec], owner: Owner) -> list[Job]:
+        """Like `submit`, in one write. If one job is refused, none is submitted."""
+        submission = Submission(self.deps, specs, owner)
+        records: list[Submitted] = []
 
-        try:
-            await self.deps.journal.add_made(checked_records)
-        except StorageError as failed:
-            raise JobRefused(f"job not submitted: {failed}") from None
-        except InvalidJobTransition:
-            return _repeated_submission(
-                self.find(job_id), spec, owner
-            )  # concurrent duplicate submission
-        job = self.find(job_id)
-        self._notify("submitted", job, f"by {owner.user or owner.uid}")
+        def make_records() -> list[Submitted]:
+            records.extend(submission.records(self.unix_now()))
+            return records
+
+        if submission.new_jobs():
+            await self._check_open()
+            await submission.check()
+            try:
+                await self.deps.journal.add_made(make_records)
+            except StorageError as failed:
+                raise JobRefused(f"job not submitted: {failed}") from None
+        for record in records:
+            self._notify("submitted", self.find(record.job), f"by {owner.user or owner.uid}")
         self._has_queue_changed = True
         if len(self.waits) < LONG_QUEUE_COUNT:  # otherwise submissions are scheduled in batches
             self.wake()
-        return job
-
-    async def _check_notice_and_account(self, spec: JobSpec, owner: Owner) -> None:
-        if spec.notifies and not self.deps.has_webhook:
-            raise JobRefused(
-                "job not submitted: --notify needs a webhook, and this node has none. Ask an "
-                "operator to set alert_webhook_url, or submit without --notify"
-            )
-        if spec.account is None:
-            return
-        try:
-            reason = await run_user_lookup(partial(why_not_own_account, spec.account, owner))
-        except UserLookupTimeout as timeout:
-            reason = str(timeout)
-        if reason:
-            raise JobRefused(f"job not submitted: {reason}")
-
-    async def _check_predecessors(self, job_ids: Sequence[str]) -> None:
-        """A job may wait only for jobs that exist before it, so no cycle can form."""
-        if len(job_ids) > PREDECESSORS_MAX:
-            raise JobRefused(f"job not submitted: it may wait for at most {PREDECESSORS_MAX} jobs")
-        if name := next((text for text in job_ids if not is_job_id(text)), ""):
-            raise JobRefused(
-                f"job not submitted: the HTTP API needs job IDs in `after` and `after_any`, not "
-                f"{name[:63]!r}. `esnode job submit` and the Python library also take names."
-            )
-        if job_ids and (unknown := await self.deps.cluster.first_unknown_job(job_ids)):
-            raise JobRefused(
-                f"job not submitted: it would wait for job {unknown}, which no reachable node "
-                "knows. See `esnode jobs --all`."
-            )
+        return list(map(self.find, specs))
 
     async def settle(self, job_id: JobId) -> None:
         """Wait briefly for a scheduling pass to consider a new job."""
@@ -890,22 +829,3 @@ class WorkloadManager:
         is_over = job.phase is Phase.ENDED and job.result is not None
         self.event_counts[str(job.result) if is_over else kind] += 1
         self.deps.notify(kind, job, line)
-
-
-def _checkpoint_in_use(directory: str, job_id: str) -> str:
-    return (
-        f"job not submitted: job {job_id} needs the checkpoint directory {directory}, and the new "
-        "job would resume from its files. Choose another --checkpoint, or cancel that job. To "
-        "share the directory on purpose, add `--workdir .`"
-    )
-
-
-def _repeated_submission(job: Job, spec: JobSpec, owner: Owner) -> Job:
-    """Return the job for a repeated submission. Raises `JobRefused` if they differ."""
-    ended = set(predecessors_of(spec)) - set(predecessors_of(job.spec))
-    repeated = replace(job, spec=without_predecessors(spec, ended))
-    if job.variables_digest:
-        repeated = replace(repeated, variables_digest="").without_variables()
-    if repeated != job or job.owner.uid != owner.uid:
-        raise JobRefused(f"job {job.id} already exists with another spec or submitter")
-    return job

@@ -11,10 +11,10 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.model.project import Project, project_of
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.submitted_files import with_file_variables, with_project
-from esnode.jobs.model.time_limits import is_time_limit_reason
 from esnode.jobs.process.file_versions import present_file_variables
 from esnode.jobs.process.project_access import PROGRAM_SECONDS, renew_project, why_cannot_mount
 from esnode.jobs.project.renewal import Renewal
+from esnode.model.uncoded_text import is_time_limit_reason
 
 _RENEWALS_MAX = 64
 _MOUNT_CHECK_SECONDS = 3.0

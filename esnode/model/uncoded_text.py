@@ -113,6 +113,16 @@ def migration_cause(migration: "MigrationRow") -> str:
     return str(migration["reason"]).partition(":")[0] if cause == "resumed" else cause
 
 
+def is_time_limit_reason(reason: str) -> bool:
+    """Whether a job's stored reason is its time limit. A recovery may have added to it."""
+    return re.match(_TIME_LIMIT, reason) is not None
+
+
+def is_limit_reason(reason: str) -> bool:
+    """Whether a job was stopped at a limit of its own: its time, or its share of a GPU."""
+    return is_time_limit_reason(reason) or bool(re.match(r"used [^;]* of a shared GPU", reason))
+
+
 def start_error(text: str) -> str:
     """Return the error in a job's stored reason, or a supervisor's `end`, if the start failed."""
     phrase, _, error = text.partition(": ")
@@ -163,11 +173,6 @@ _NAMELESS_REASON = re.compile(
     r"|cannot start|needs \d+ GPUs?, and \d+ of \d+ (is|are) free|waits for \d+ jobs"
     r"|GPU \d+(, \d+)* (does not answer|has a fault))(?=$|[ ,:;])"
 )
-
-
-def is_time_limit_reason(reason: str) -> bool:
-    """Whether a job was stopped at its time limit."""
-    return re.match(_TIME_LIMIT, reason) is not None
 
 
 def reason_without_names(reason: str) -> str:

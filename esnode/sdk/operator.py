@@ -1,7 +1,7 @@
 """The public methods that plan and apply changes. Each imports its module on first use."""
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Literal, cast
@@ -22,7 +22,9 @@ if TYPE_CHECKING:
     from esnode.sdk.curtailment.limits import LimitCancellationPlan, LimitPlan
     from esnode.sdk.documents import JobStatus
     from esnode.sdk.jobs.drains import DrainPlan
+    from esnode.sdk.jobs.job_batches import JobBatchPlan
     from esnode.sdk.jobs.job_control import JobPlan, ResumePlan, StopPlan
+    from esnode.sdk.jobs.job_update import UpdatePlan
     from esnode.sdk.jobs.migration import MigrationPlan
     from esnode.sdk.power.budget_set import BudgetSetPlan
     from esnode.sdk.power.budgets import BudgetRemovalPlan
@@ -479,9 +481,41 @@ class Operator:
             spec: the fields of a job file.
             force: queue the job even if no node can run it.
         """
-        from esnode.sdk.jobs.job_control import plan_job
+        from esnode.sdk.jobs.job_control import JobPlanner
 
-        return plan_job(self._session, spec, force=force)
+        return JobPlanner(self._session, force=force).plan(spec)
+
+    @translated()
+    def plan_jobs(
+        self, specs: "Iterable[Mapping[str, Any] | JobSpec]", *, force: bool = False
+    ) -> "JobBatchPlan":
+        """Plan the submission of many jobs, which is much faster than one plan for each.
+
+        All are checked first. The plan's `submitted_ids` has the jobs that the agent has confirmed,
+        also after an error, and applying the plan again submits only the rest.
+        """
+        from esnode.sdk.jobs.job_batches import plan_jobs
+
+        return plan_jobs(self._session, specs, force=force)
+
+    @translated()
+    def plan_job_update(
+        self, job: str, changes: "Mapping[str, Any]", *, restart: bool = False, force: bool = False
+    ) -> "UpdatePlan":
+        """Plan to correct your own queued, stopped or failed job.
+
+        Args:
+            job: a name or an ID.
+            changes: a job file's `command`, `environment`, `devices`, `cpus`, `memory`,
+                `time_limit` or `retries`. Variables change one by one, and None removes one.
+            restart: let a training start over, as the hook does after a new command.
+            force: update the job even if no node can run it.
+        """
+        from esnode.sdk.jobs.job_search import locate_for_change
+        from esnode.sdk.jobs.job_update import plan_update
+
+        located = locate_for_change(self._session, job)
+        return plan_update(self._session, located, changes, restart=restart, force=force)
 
     @translated()
     def plan_job_stop(self, job: str, *, requeue: bool = False, reason: str = "") -> "StopPlan":

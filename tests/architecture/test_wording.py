@@ -22,7 +22,6 @@ FOREIGN_TEXT = (
 """Files that parse the output of the kernel, of libraries and of other programs."""
 FORMATS = {
     ("esnode/jobs/model/log_epochs.py", "--- esnode: end of epoch"),  # a stored format
-    ("esnode/jobs/model/time_limits.py", "time limit of"),  # a stored reason
     ("esnode/jobs/hook/esnode_hook/guards.py", "n (!="),  # Python's `is not None`
 }
 _TESTS = ("startswith", "endswith", "find", "index", "match", "search", "fullmatch", "compile")

@@ -84,7 +84,10 @@ def test_jobs_keep_their_fields_through_an_upgrade_and_a_rollback(tmp_path, rele
             gate = node.submit("--", "sh", "-c", "until [ -e open ]; do sleep 0.1; done")
             old = node.submit_with_every_field(gate)
             expected = node.fields(old)
-        for path in set(FIELD_VARIABLES.values()) - {"interactive"}:  # it needs a terminal
+        for path in set(FIELD_VARIABLES.values()) - {
+            "interactive",
+            "retries",
+        }:  # it needs a terminal, or is new
             assert getattr(expected, KEYS[path].attribute) != KEYS[path].default, path
 
         with node.running({}):
@@ -102,6 +105,27 @@ def test_jobs_keep_their_fields_through_an_upgrade_and_a_rollback(tmp_path, rele
             )
 
 
+@pytest.mark.slow
+def test_an_update_and_a_retry_survive_a_rollback(tmp_path, release):
+    node = Node(tmp_path, "")
+    node.flags = node.flags[:1]
+    with node.running({}):
+        failing = node.submit("--retries=3", "--", "sh", "-c", "echo x >> tries; false")
+        wait_until(
+            lambda: node.document(failing)["spec"]["retries"] == 2,
+            seconds=30,
+            why="the first retry",
+        )
+        node.run("job", "stop", failing)
+        waiting = node.submit(f"--after={failing}", "--", "touch", "superseded")
+        node.run("job", "update", waiting, "--", "touch", "corrected")
+    with node.running(release.environment):
+        assert node.document(waiting)["spec"]["command"] == ["touch", "corrected"]
+        assert node.document(failing)["state"] == "stopped"
+    with node.running({}):
+        assert node.document(failing)["spec"]["retries"] == 2
+
+
 READ_SPECS = """
 import json, sys
 from esnode.jobs.model.spec_parser import document_of
@@ -113,6 +137,7 @@ print(json.dumps([document_of(decode_stored_spec(text)) for text in sys.argv[1:]
 
 def test_release_reads_each_field_under_its_name(release):
     specs = [spec_with_field(variable) for variable in FIELD_VARIABLES]
+    specs = [spec for spec in specs if not spec.retries]  # which the release does not know
 
     documents = json.loads(release.python("-c", READ_SPECS, *map(encode_stored_spec, specs)))
 

@@ -11,6 +11,7 @@ from cluster.identity.enrolment import NodeKeys
 from esnode.agent.api.access.requests import caller_name, set_subject
 from esnode.agent.api.cluster import add_cluster_routes
 from esnode.agent.api.job_terminal import add_terminal_route
+from esnode.agent.api.job_update import add_update_route
 from esnode.agent.api.jobs import add_job_controls, add_job_views
 from esnode.agent.api.orchestrator import add_orchestrator_routes
 from esnode.agent.api.power import add_power_routes
@@ -66,6 +67,7 @@ def make_control_app(
         add_job_views(app, workloads)
         add_job_controls(app, workloads)
         add_terminal_route(app, workloads)
+        add_update_route(app, workloads)
         add_orchestrator_routes(app, workloads)
 
     @app.serve(JOIN)

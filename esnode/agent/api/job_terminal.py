@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import trio
 
-from esnode.agent.api.access.requests import AUTHORIZED_AS, set_subject
-from esnode.agent.api.jobs import NotAllowed, id_of, request_caller
+from esnode.agent.api.access.requests import set_subject
+from esnode.agent.api.jobs import authorize_only_owner, id_of
 from esnode.agent.api.request_body import BadRequest, json_body
 from esnode.agent.api.web import App, Request
 from esnode.jobs.dependencies import JobRefused
@@ -28,16 +28,14 @@ def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
     """Add the routes. Neither root nor an operator key may use another user's terminal."""
     limiter = trio.CapacityLimiter(_THREADS_MAX)
 
-    def own_job(request: Request) -> Job:
+    async def own_job(request: Request) -> Job:
         job = workloads.find(id_of(request.path_params["job"]))
-        if not request.scope.get(AUTHORIZED_AS) and request_caller(request).uid != job.owner.uid:
-            owner = job.owner.user or job.owner.uid
-            raise NotAllowed(f"permission denied: only {owner} may use the job's terminal")
+        await authorize_only_owner(request, job.owner, "use the job's terminal")
         return job
 
     @app.serve(EXEC_IN_JOB)
     async def open_session(request: Request) -> JobSession:
-        job = own_job(request)
+        job = await own_job(request)
         has_terminal = (await json_body(request)).get("terminal", False)
         if not isinstance(has_terminal, bool):
             raise BadRequest("terminal: must be true or false")
@@ -51,7 +49,7 @@ def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
 
     @app.serve(JOB_TERMINAL)
     async def terminal(request: Request) -> JobTerminal:
-        job = own_job(request)
+        job = await own_job(request)
         try:
             asked = msgspec.convert(await json_body(request), TerminalRequest)
         except msgspec.ValidationError as error:

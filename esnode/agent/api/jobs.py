@@ -13,6 +13,7 @@ configured user is unusable.
 import hashlib
 import os
 import random
+from collections.abc import Mapping
 from functools import partial
 
 import trio
@@ -29,6 +30,7 @@ from esnode.base.user_directory import UserLookupTimeout, name_of, run_user_look
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.document import describe_job, describe_jobs
 from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.batches import BATCH_JOBS_MAX, with_differences
 from esnode.jobs.model.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.records import StopPurpose
@@ -134,13 +136,19 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
             job_id = id_of(required_string(body, "job"))
         elif key is not None:
             job_id = job_id_of_key(f"key {request_caller(request).uid} {key}")
-        job = await workloads.submit(spec, await owner_of(request_caller(request)), job_id)
+        specs = {job_id or workloads.new_id(workloads.unix_now()): spec} | _more_specs(body)
+        job, *more = await workloads.submit_all(specs, await owner_of(request_caller(request)))
         set_job_subject(request, job)
+        if more:
+            subject = f"{job.name} ({job.id}) and {len(more)} more"
+            set_subject(request, subject, job.id, *(other.id for other in more))
         files_warning = await keeper.submission_warning(spec)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(workloads.wait_for_backup, job)
+            for submitted in job, *more:
+                nursery.start_soon(workloads.wait_for_backup, submitted)
             nursery.start_soon(workloads.deps.cluster.wait_until_informed)
         document = describe_job(workloads.view(job.id))
+        document["more_ids"] = [other.id for other in more]
         document["conflicts"] = []
         document["files_warning"] = files_warning
         return document
@@ -330,6 +338,26 @@ def _spec_of(value: object) -> JobSpec:
     return read_spec(value) if isinstance(value, str) else submitted_spec(value)
 
 
+def _more_specs(body: Mapping[str, object]) -> dict[JobId, JobSpec]:
+    """Parse the other jobs of a submission."""
+    first, more = body["spec"], body.get("more", [])
+    if not (isinstance(more, list) and len(more) < BATCH_JOBS_MAX):
+        raise BadRequest(f"more: must be a list of at most {BATCH_JOBS_MAX - 1} jobs")
+    specs = {}
+    for index, entry in enumerate(more):
+        has_objects = isinstance(entry, dict) and isinstance(entry.get("spec"), dict)
+        if not (has_objects and isinstance(first, dict) and body.get("job")):
+            raise BadRequest(f"more[{index}]: it and the first job need `job` and an object `spec`")
+        job_id = id_of(required_string(entry, "job"))
+        if job_id in specs or job_id == id_of(required_string(body, "job")):
+            raise BadRequest(f"more[{index}]: the ID {job_id} is given twice")
+        try:
+            specs[job_id] = submitted_spec(with_differences(first, entry["spec"]))
+        except SpecRefused as refused:
+            raise SpecRefused(tuple(f"more[{index}]: {line}" for line in refused.lines)) from None
+    return specs
+
+
 def id_of(text: str) -> JobId:
     """Parse a job id from a request.
 
@@ -397,6 +425,13 @@ def privileged_uid(request: Request, reason: str) -> int:
     if not caller.is_privileged:
         raise NotAllowed(f"{reason}; run this as root or the agent's user")
     return caller.uid
+
+
+async def authorize_only_owner(request: Request, owner: Owner, action: str) -> str:
+    """Like `authorize`, for what runs code as the job's user. Not even root may do that here."""
+    if not request.scope.get(AUTHORIZED_AS) and request_caller(request).uid != owner.uid:
+        raise NotAllowed(f"permission denied: only {owner.user or owner.uid} may {action}")
+    return await authorize(request, owner)
 
 
 async def authorize(request: Request, owner: Owner) -> str:

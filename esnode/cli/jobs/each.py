@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from cluster.base.structs import replace
 from esnode.base.inputs.errors import BadDocument
 from esnode.base.text import counted
 from esnode.cli.jobs.client import fetch_job
@@ -40,6 +39,7 @@ from esnode.model.documents.jobs import JobDocument
 from esnode.model.job_states import JobState
 from esnode.sdk.base.errors import Rejected
 from esnode.sdk.base.session import Session
+from esnode.sdk.jobs.job_batches import JobBatchPlan
 from esnode.sdk.jobs.job_control import JobPlan
 from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
 from esnode.views.text.jobs import format_state
@@ -85,10 +85,11 @@ def submit_each(
     drafts = _build_drafts(source, commands, stem, given)
     operator = open_operator(ctx, {"socket_path": socket_path})
     specs, project_notes = with_kept_projects(drafts, operator.agent.endpoint)
-    plans = list(_plan(operator, source, commands, specs, force=given.get("is_forced", False)))
-    documents = _submit(operator, source, commands, plans, is_parsable=is_parsable)
+    batch = _plan(operator, source, commands, specs, force=given.get("is_forced", False))
+    document = _submit(operator, source, commands, batch, is_parsable=is_parsable)
 
-    first, endpoint = plans[0], operator.agent.endpoint
+    plans, endpoint = batch.jobs, operator.agent.endpoint
+    first = plans[0]
     _print_once(
         f"{'note' if line in plan.notes else 'warning'}: {line}"
         for plan in plans
@@ -96,10 +97,10 @@ def submit_each(
     )
     notes = [*shell_notes(ctx, first.spec, given), *project_notes]
     _print_once(f"note: {line}" for line in notes)
-    warnings = [*result_warnings(ctx, first.spec), *agent_warnings(documents[0])]
+    warnings = [*result_warnings(ctx, first.spec), *agent_warnings(document)]
     _print_once(f"warning: {line}" for line in warnings)
     has_chosen_gpus = given["gpus"] is not None
-    _print_once([summary_line(first.spec, documents[0], has_chosen_gpus=has_chosen_gpus)])
+    _print_once([summary_line(first.spec, document, has_chosen_gpus=has_chosen_gpus)])
     if first.predecessor_names:
         _print_once([waiting_line("each job", first.predecessor_names)])
     names = " to ".join(dict.fromkeys((specs[0].name, specs[-1].name)))
@@ -107,7 +108,7 @@ def submit_each(
     prune_stores(forwarding_session(ctx, endpoint), specs)
     if is_waiting:
         with message_on_interrupt(f"the jobs continue; see `esnode job wait '{stem}-*'`"):
-            _wait(forwarding_session(ctx, endpoint), documents, is_parsable=is_parsable)
+            _wait(forwarding_session(ctx, endpoint), plans, is_parsable=is_parsable)
 
 
 def _print_once(lines: Iterable[str]) -> None:
@@ -161,51 +162,50 @@ def _plan(
     specs: Sequence[JobSpec],
     *,
     force: bool,
-) -> Iterator[JobPlan]:
-    """Select the predecessors once, and ask the nodes once for each program and set of paths."""
-    checked: set[tuple[object, ...]] = set()
-    first = None
-    for command, own_spec in zip(commands, specs, strict=True):
-        spec = own_spec
-        if first is not None:
-            spec = replace(spec, after=first.spec.after, after_any=first.spec.after_any)
-        needs = spec.workdir, spec.command[0], *(word for word in spec.command if "/" in word)
-        try:
-            plan = operator.plan_job(spec, force=force or needs in checked)
-        except Rejected:
-            echo(f"{source}, line {command.line_number} is refused. {_NONE_SUBMITTED}", err=True)
-            raise
-        checked.add(needs)
-        first = first or plan
-        yield plan
+) -> JobBatchPlan:
+    """Plan every job, and name the line of one that is refused."""
+    line_number = 0
+
+    def in_turn() -> Iterator[JobSpec]:
+        nonlocal line_number
+        for command, spec in zip(commands, specs, strict=True):
+            line_number = command.line_number
+            yield spec
+
+    try:
+        return operator.plan_jobs(in_turn(), force=force)
+    except Rejected:
+        echo(f"{source}, line {line_number} is refused. {_NONE_SUBMITTED}", err=True)
+        raise
 
 
 def _submit(
     operator: "Operator",
     source: str,
     commands: Sequence[ListedCommand],
-    plans: Sequence[JobPlan],
+    batch: JobBatchPlan,
     *,
     is_parsable: bool,
-) -> list[JobDocument]:
-    """Submit in order. If that ends early, say from which line the user must continue."""
-    documents: list[JobDocument] = []
+) -> JobDocument:
+    """Return the first job. After an error, say from which line the user must continue."""
     try:
-        for plan in plans:
-            with message_on_interrupt(plan.uncertainty):
-                documents.append(cast("JobDocument", operator.apply(plan).document))
-            if is_parsable:
-                echo(plan.job_id)
+        with message_on_interrupt(
+            "some more jobs may have been submitted: check `esnode jobs --all`"
+        ):
+            return cast("JobDocument", operator.apply(batch).document)
     finally:
-        if 0 < len(documents) < len(plans):
-            line_number = commands[len(documents)].line_number
-            done = f"Only {len(documents):,} of {len(plans):,} jobs were submitted"
-            echo(f"{done}: those before line {line_number} of {source}.", err=True)
-    return documents
+        count = len(batch.submitted_ids)
+        if is_parsable and count:
+            echo("\n".join(batch.submitted_ids))
+        if 0 < count < len(commands):
+            done = f"Only {count:,} of {len(commands):,} jobs were submitted"
+            echo(f"{done}: those before line {commands[count].line_number} of {source}.", err=True)
 
 
-def _wait(session: Session, documents: Sequence[JobDocument], *, is_parsable: bool) -> None:
-    watches = [JobWatch(session, session.endpoint, job, fetch_job) for job in documents]
+def _wait(session: Session, plans: Sequence[JobPlan], *, is_parsable: bool) -> None:
+    endpoint = session.endpoint
+    jobs = (fetch_job(endpoint, plan.job_id) for plan in plans)
+    watches = [JobWatch(session, endpoint, job, fetch_job) for job in jobs]
     have_all_succeeded = True
     for job in ended_jobs(watches, math.inf, lambda watch: None):
         outcome = one_line(format_state(job, "{}, {}"))

@@ -59,12 +59,9 @@ def apply_options(
     _require_current_directory()
     if options["name"]:
         document["name"] = options["name"]
-    if options["gpus"] is not None:
-        document.setdefault("devices", {})["gpu"] = options["gpus"]
-    apply_gpu_models(document, options.get("gpu_model", ()))
+    apply_resources(document, options)
     if options["priority"] is not None:
         document["priority"] = options["priority"]
-    _apply_limits(document, options)
     _apply_waiting(document, options)
     if options.get("interactive"):
         document["interactive"] = True
@@ -90,7 +87,7 @@ def apply_options(
                 note("note: without --checkpoint, the job starts over when preempted or migrated.")
 
     if not options.get("is_forced"):
-        _refuse_certain_failures(document, is_local=is_local)
+        refuse_certain_failures(document, is_local=is_local)
     if is_local:
         _warn_of_own_choice(document["command"])
         _warn_of_broken_scripts(document["command"], document.get("workdir", os.curdir))
@@ -196,6 +193,13 @@ def apply_gpu_models(document: SpecDocument, texts: Sequence[str]) -> None:
     document["devices"]["gpu_model"] = models
 
 
+def named_variables(options: SubmitOptions) -> dict[str, str]:
+    """Return the variables of `--env` as a spec has them, or exit with a usage error."""
+    variables = dict(map(_variable, options.get("env", ())))
+    _refuse_oversized(variables)
+    return with_encoded_names(variables)
+
+
 def _apply_environment(document: SpecDocument, options: SubmitOptions, *, is_local: bool) -> None:
     given = document.get("environment", {}) | dict(map(_variable, options.get("env", ())))
     if not is_local:
@@ -278,7 +282,7 @@ def _workdir(path: str, *, is_local: bool) -> str:
     return absolute
 
 
-def _refuse_certain_failures(document: SpecDocument, *, is_local: bool) -> None:
+def refuse_certain_failures(document: SpecDocument, *, is_local: bool) -> None:
     """Exit with a usage error if the job could only fail."""
     command = document["command"]
     folder = document.get("workdir", os.curdir)
@@ -358,7 +362,15 @@ def _checkpoint_path(path: str, workdir: str | None) -> str:
     return absolute if relative.split(os.sep)[0] == os.pardir else relative
 
 
-def _apply_limits(document: SpecDocument, options: SubmitOptions) -> None:
+def apply_resources(document: SpecDocument, options: SubmitOptions) -> None:
+    """Set the job's resources, limits and nodes, or exit with a usage error."""
+    if options["gpus"] is not None:
+        document.setdefault("devices", {})["gpu"] = options["gpus"]
+    elif options.get("shared"):
+        document.setdefault("devices", {}).setdefault("gpu", 1)
+    apply_gpu_models(document, options.get("gpu_model", ()))
+    if (retries := options.get("retries")) is not None:
+        document["retries"] = retries
     if (time_limit := options.get("time_limit")) is not None:
         document["time_limit"] = time_limit
     if (power_limit := options.get("power_limit")) is not None:
@@ -367,8 +379,6 @@ def _apply_limits(document: SpecDocument, options: SubmitOptions) -> None:
         document["memory"] = _size("--mem", memory, "MiB for megabytes, as Slurm reads it")
     if (cpus := options.get("cpus")) is not None:
         document["cpus"] = cpus
-    if options.get("shared"):
-        document.setdefault("devices", {}).setdefault("gpu", 1)
     if (gpu_memory := options.get("gpu_memory")) is not None:
         if not document.get("devices", {}).get("gpu"):
             fail("--gpu-memory: the job has no GPU. Add --gpus N.", code=EXIT_USAGE)

@@ -204,13 +204,19 @@ class _GpuCount(click.IntRange):
     "--after-any",
     multiple=True,
     metavar="JOB",
-    help="Start after JOB has succeeded, failed or been cancelled. Repeatable.",
+    help="Start after JOB has ended in any way, or has reached its time limit. Repeatable.",
 )
 @click.option(
     "--at-most",
     type=click.IntRange(1, 100),
     metavar="N",
     help="Start only while fewer than N of your jobs with this option run.",
+)
+@click.option(
+    "--retries",
+    type=click.IntRange(0, 100),
+    metavar="N",
+    help="Queue the job again if it fails, at most N times in all.",
 )
 @click.option(
     "--each",

@@ -35,3 +35,4 @@ class SubmitOptions(TypedDict, total=False):
     after: tuple[str, ...]
     after_any: tuple[str, ...]
     at_most: int | None
+    retries: int | None

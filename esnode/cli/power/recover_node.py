@@ -22,7 +22,13 @@ from esnode.cli.shared.plans import final_document, open_operator
 from esnode.cli.shared.text import echo
 from esnode.model.documents.migrations import RecoveredJob, RecoveryJob, RecoveryResult
 from esnode.sdk.base.progress import Progress
-from esnode.sdk.cluster.recovery import KnownNode, job_action, stranded_job_notes
+from esnode.sdk.cluster.recovery import (
+    KnownNode,
+    has_no_start,
+    job_action,
+    resume_hints,
+    stranded_job_notes,
+)
 from esnode.sdk.cluster.recovery_power import PowerRecovery
 from esnode.views.text.text import one_line
 
@@ -191,6 +197,8 @@ def recovery_outcome(
             lines.append(
                 f"job {_job_label(job)} is on {job['to_name']}, {result}. {how} {job['id']}"
             )
+        elif has_no_start(job):
+            lines.append(f"job {_job_label(job)} is on {job['to_name']}, interrupted")
         elif job["resumes_from"] == "interrupted":
             lines.append(
                 f"job {_job_label(job)} is on {job['to_name']}, interrupted. To run it again: "
@@ -204,6 +212,7 @@ def recovery_outcome(
             )
         else:
             lines.append(f"job {_job_label(job)} was recovered on {job['to_name']}")
+    lines += map(one_line, resume_hints([job for job in jobs if job["is_recovered"]]))
     return "\n".join(lines)
 
 

@@ -215,7 +215,7 @@ _ADVICE = {
         "--wrap": "`-- sh -c 'COMMAND'`",
         "--parsable": "`--json | jq -r .id`",
         "--requeue": "`--preemptible` or `--checkpoint DIR`",
-        "--restart": "a job file with `restart: {policy: on-failure}`",
+        "--restart": "`--retries N`",
         "--signal": "`--checkpoint DIR`, which asks the job to save before any stop",
         "-D": "`--workdir DIR`",
         "-W": "`--wait`",

@@ -5,7 +5,7 @@ A value that cannot be parsed counts as absent.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
@@ -19,8 +19,12 @@ SCRIPTS_VARIABLE = "JOB_SCRIPTS_FOR_ESNODE"
 _OWN_CHECKPOINT = "JOB_OWN_CHECKPOINT_FOR_ESNODE"
 PROJECT_VARIABLE = "JOB_PROJECT_FOR_ESNODE"
 FILE_VARIABLES = (_FILES, SCRIPTS_VARIABLE, PROJECT_VARIABLE)
+COMMAND_VARIABLES = (*FILE_VARIABLES, _SEVERAL_NODES, _OUTSIDE_SESSION)
+"""These describe one command, and go when the job gets another."""
+UPDATES_VARIABLE = "JOB_UPDATES_FOR_ESNODE"
+"""In the spec, so that every copy of a spec says whether it is superseded."""
 CALLER_VARIABLES = (
-    _UMASK, _LIMITS, _DIRECTORY, *FILE_VARIABLES, _SEVERAL_NODES, _OUTSIDE_SESSION, _OWN_CHECKPOINT,
+    _UMASK, _LIMITS, _DIRECTORY, _OWN_CHECKPOINT, *COMMAND_VARIABLES, UPDATES_VARIABLE,
 )  # fmt: skip
 FILES_MAX = 32
 _FILES_CHARACTERS_MAX = 4096
@@ -98,6 +102,12 @@ def caller_process(environment: Mapping[str, str]) -> CallerProcess:
         has_several_nodes=environment.get(_SEVERAL_NODES) == "1",
         uses_outside_session=environment.get(_OUTSIDE_SESSION) == "1",
     )
+
+
+def update_count(environment: Iterable[tuple[str, str]]) -> int:
+    """Return how often a job's spec was updated."""
+    text = next((value for name, value in environment if name == UPDATES_VARIABLE), "")
+    return int(text) if re.fullmatch("[0-9]{1,9}", text) else 0
 
 
 def _encode_files(files: Mapping[str, str]) -> str:

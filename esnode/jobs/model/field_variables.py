@@ -1,9 +1,13 @@
-"""The variables under which releases up to 0.12.0 stored some of a job's fields in the journal.
+"""The variables under which the journal has some of a job's fields.
 
-Only stored specs still have them. A submission may not set one, because its value would become a
-field when the journal is read, without the checks that the field itself gets.
+Releases up to 0.12.0 stored many fields so. A new field still needs one, because 0.12.0 cannot open
+a journal with an unknown key.
+
+Only stored specs have these variables. A submission may not set one, because its value would
+become a field when the journal is read, without the checks that the field itself gets.
 """
 
+RETRIES_VARIABLE = "JOB_RETRIES_FOR_ESNODE"
 FIELD_VARIABLES = {
     "JOB_SHARED_FOR_ESNODE": "devices.shared",
     "JOB_CHECKPOINT_PATH_FOR_ESNODE": "checkpoint.path",
@@ -19,5 +23,6 @@ FIELD_VARIABLES = {
     "JOB_AFTER_FOR_ESNODE": "after",
     "JOB_AFTER_ANY_FOR_ESNODE": "after_any",
     "JOB_AT_MOST_FOR_ESNODE": "at_most",
+    RETRIES_VARIABLE: "retries",
 }
 """The path of each variable's field."""

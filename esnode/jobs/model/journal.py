@@ -5,12 +5,13 @@ Invariant: `table` shows only what a restarted agent would read back. Writes are
 inconsistent or newer-format journal is left untouched, and no job starts.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 import trio
 
 from cluster.base.durable import RecordLog, StorageError
+from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
 from esnode.jobs.model.records import AnyRecord, BadRecord, decode_record, encode_record
 from esnode.jobs.model.state import JobTable, snapshot_of
@@ -113,22 +114,38 @@ class JobJournal:
             is_needed = self.table.has_dropped_variables or bool(self._to_archive)
             return is_needed and await self._compact()
 
+    async def rewrite_with(self, make: Callable[[], Job]) -> None:
+        """Replace a job's whole state, which `make` builds under the write lock.
+
+        An older agent would refuse or ignore a new kind of record. A rewrite also removes the
+        job's earlier variables from the file.
+
+        Raises:
+            StorageError: the write failed; nothing changed.
+        """
+        async with self._write_lock:
+            job = make()
+            await self._rewrite({job.id: job})
+
     async def _compact(self) -> bool:
         """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
         asked = self._to_archive
         self._to_archive = {}  # after a failure, the callers ask again
         archived = {job.id: job.archived() for job in self.table if asked.get(job.id) is job}
-        jobs = [archived.get(job.id, job) for job in self.table]
+        try:
+            await self._rewrite(archived)
+        except StorageError:
+            return False
+        return True
+
+    async def _rewrite(self, changed: Mapping[JobId, Job]) -> None:
+        jobs = [changed.get(job.id, job) for job in self.table]
         now = self._unix_clock()
         # Encoding a long history takes seconds, so the thread does that too.
         data = (encode_record(snapshot_of(job, now)) for job in jobs)
-        try:
-            with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
-        except StorageError:
-            return False
-        for job in archived.values():
+        with trio.CancelScope(shield=True):
+            await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
+        for job in changed.values():
             self.table.put(job)
         self.table.has_dropped_variables = False
         self._records_count = len(jobs)
-        return True

@@ -5,7 +5,7 @@ checkpoint signal or reboot caused it.
 
 Invariant: only the job's own exit with code 0 is a success, and only if the kernel has killed none
 of its processes for lack of memory. An attempt that has run is repeated only after a stop that
-asked for that, or if the spec allows a restart after an interruption.
+asked for that, or if the spec allows a restart after an interruption or a failure.
 """
 
 from cluster.base.structs import dataclass, replace
@@ -45,7 +45,7 @@ UNFINISHED_TRAINING = (
 )
 NOT_STARTED = "the job had not started yet"
 START_RETRY_SECONDS = 10.0
-"""Retry delay after a temporary start failure."""
+"""Retry delay after a temporary start failure, and before one of a job's `retries`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,12 +118,19 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
     evidence = _evidence(job, end)
     has_oom_kill = end.has_oom_kill or job.has_oom_kill
     if result is None:
-        delay_seconds = 0.0 if end.has_run else START_RETRY_SECONDS
+        is_retry = end.is_own and job.stop is None
+        delay_seconds = 0.0 if end.has_run and not is_retry else START_RETRY_SECONDS
+        reason = end.reason if job.stop is None else job.stop.reason
+        if is_retry:
+            assert job.spec is not None
+            reason += f"; queued again, with {job.spec.retries - 1} of its retries left"
+        is_continued = job.spec is not None and job.spec.checkpoint == "app" and not is_retry
         return Stopped(
             job=job.id,
             epoch=job.epoch,
             at_unix_seconds=now_unix_seconds,
-            reason=_joined(end.reason if job.stop is None else job.stop.reason, loss),
+            reason=_joined(reason, loss),
+            is_retry=is_retry,
             progress_lost=loss,
             checkpoint=evidence,
             not_before_unix_seconds=now_unix_seconds + delay_seconds,
@@ -136,7 +143,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
             exited_unix_seconds=end.exited_unix_seconds,
             crashes=_crashes(job, end),
             # Without a checkpoint, the next attempt repeats the killed process's work.
-            has_oom_kill=has_oom_kill and job.spec is not None and job.spec.checkpoint == "app",
+            has_oom_kill=has_oom_kill and is_continued,
         )
     reason = _joined(_end_reason(job, end), loss)
     if has_oom_kill and not (end.is_oom_cause and job.stop is None):  # a stop has its own reason
@@ -222,7 +229,7 @@ def _result(job: Job, end: AttemptEnd) -> Result | None:
     if stop is not None or end.is_time_up:
         return Result.STOPPED
     if end.is_own:
-        return Result.FAILED
+        return None if job.spec is not None and job.spec.retries else Result.FAILED
     # The start failed for a temporary reason, so a retry repeats no work.
     if not end.has_run:
         return None

@@ -158,6 +158,8 @@ class Stopped(Record):
     """The job's crashes since its last progress, including this attempt."""
     has_oom_kill: bool = False
     """The next attempt continues work during which the OOM killer ended a process."""
+    is_retry: bool = False
+    """The attempt failed, and the job uses one of its `retries`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

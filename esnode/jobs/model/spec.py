@@ -427,6 +427,14 @@ class JobSpec:
         "Start only while fewer than N of your jobs with this field run on any node. 0: no limit.",
         0,
     )
+    retries: int = _key(
+        "retries",
+        "N",
+        values.whole_between(0, 100),
+        "Queue the job again if it fails, at most N times in all. Each retry lowers the value.",
+        0,
+        since=(0, 13),
+    )
 
     unknown_fields: tuple[tuple[str, str], ...] = ()
     """The path and the JSON value of each field that a later release stored before a rollback."""

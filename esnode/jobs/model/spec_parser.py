@@ -300,6 +300,8 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
         )
     if spec.is_replicated and spec.at_most:
         yield "at_most: could keep a replicated server's replacement from starting; remove it"
+    if spec.is_interactive and spec.retries:
+        yield "retries: an interactive job cannot start again without its terminal"
     if spec.is_interactive and (spec.may_move or spec.restart_policy != "never"):
         yield (
             "interactive: the job cannot be restarted without its terminal; remove checkpoint, "

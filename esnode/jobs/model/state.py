@@ -46,8 +46,8 @@ from esnode.jobs.model.records import (
     TimeLimitChanged,
 )
 from esnode.jobs.model.spec import PRIORITY_MAX
-from esnode.jobs.model.spec_parser import SpecRefused, document_of
-from esnode.jobs.model.stored_spec import decode_stored_spec, stored_spec_of
+from esnode.jobs.model.spec_parser import SpecRefused
+from esnode.jobs.model.stored_spec import decode_stored_spec, stored_document, stored_spec_of
 from esnode.jobs.model.stored_spec import encode_stored_spec as encode_stored_spec
 from esnode.jobs.model.submitted_files import with_file_variables
 from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX
@@ -282,6 +282,8 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
             return replace(job, phase=Phase.STOPPING, stop=record, reason=record.reason)
         case Stopped():
             _check_phase(job, "be requeued", *LIVE_PHASES)
+            if record.is_retry and job.spec is not None:
+                job = replace(job, spec=replace(job.spec, retries=max(0, job.spec.retries - 1)))
             return replace(
                 job,
                 phase=Phase.QUEUED,
@@ -477,7 +479,7 @@ def _added(before: float | None, more: float | None) -> float | None:
 def state_of(job: Job) -> str:
     """Serialize a job's whole state."""
     document = asdict(replace(job, spec=None))
-    document["spec"] = None if job.spec is None else document_of(job.spec)
+    document["spec"] = None if job.spec is None else stored_document(job.spec)
     return json.dumps(document, separators=(",", ":"))
 
 

@@ -14,11 +14,6 @@ def time_limit_reason(limit_seconds: float) -> str:
     return f"time limit of {time_limit_text(limit_seconds)} reached"
 
 
-def is_time_limit_reason(reason: str) -> bool:
-    """Whether a job's reason is from `time_limit_reason`. A recovery may have added to it."""
-    return bool(re.match(r"time limit of [^;]* reached", reason))
-
-
 def time_limit_text(limit_seconds: float) -> str:
     """Format a time limit."""
     days, rest = divmod(math.ceil(limit_seconds), 86400)

@@ -112,3 +112,4 @@ class SpecDocument(TypedDict, total=False):
     after: list[str]
     after_any: list[str]
     at_most: int
+    retries: int

@@ -157,7 +157,7 @@ class JobDocument(JobSummary):
     checkpoint: NotRequired[CheckpointProgress | None]
     memory_limit_warning: NotRequired[str | None]
     stop_warning: NotRequired[str | None]
-    """Set in the response to a stop or cancellation that no peer has stored yet."""
+    """Set in the response to a stop, cancellation or update that no peer has stored yet."""
     address: NotRequired[str | None]
     """`HOST:PORT` of a running job: the port of its `engine.url`, or else `ESNODE_JOB_PORT`."""
     spec: SpecDocument | None
@@ -179,6 +179,8 @@ class JobDocument(JobSummary):
     """
     files_warning: NotRequired[str | None]
     """Why the job cannot keep its files; null except in answer to a submission or a resume."""
+    more_ids: NotRequired[list[str] | None]
+    """The IDs of the jobs in a submission's `more`; otherwise null."""
     conflicts: NotRequired[list[JobConflict] | None]
     """Empty in answer to a submission, and otherwise null."""
 

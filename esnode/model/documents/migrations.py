@@ -259,6 +259,8 @@ class RecoveryJob(TypedDict):
     resumes_from: str | None
     is_signed: bool
     reason: str
+    has_started: NotRequired[bool]
+    """Whether the backup records a start. The job may still have started just before the loss."""
     is_held_after_crashes: NotRequired[bool]
     may_have_ended: bool
     stopped_state: NotRequired[str | None]

@@ -92,6 +92,14 @@ SET_JOB_TIME_LIMIT = Route(
     forwarded_role=Role.JOB_OWNER,
     change="changed the time limit of job",
 )
+UPDATE_JOB = Route(
+    "POST /v1/jobs/{job}/update",
+    "esnode.job/1",
+    JobDocument,
+    Role.ONLY_JOB_OWNER,
+    forwarded_role=Role.ONLY_JOB_OWNER,
+    change="updated job",
+)
 CHANGE_JOBS = Route(
     "POST /v1/jobs/{job}/change-many",
     "esnode.changed_jobs/1",

@@ -25,6 +25,7 @@ from esnode.base.clock import monotonic_seconds
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.host_names import host_name_hint
 from esnode.base.inputs.names import fold_name
+from esnode.base.text import counted
 from esnode.base.times import utc_text
 from esnode.client import AgentRefused
 from esnode.client.routes import fetch
@@ -72,6 +73,10 @@ _RESUMES = {
 _HOLDS = (
     "keep on {to} as interrupted: its nodes have crashed repeatedly, and it may be the cause. To "
     "run it again: esnode job resume --restart {id}"
+)
+_NO_START = (
+    "keep on {to} as interrupted: no start of it was recorded, but it may have started just "
+    "before the loss"
 )
 _KEEPS = {
     "checkpoint": "keep on {to} as {result}. To resume it from its checkpoint: "
@@ -414,12 +419,32 @@ def job_action(job: RecoveryJob) -> str:
     action = _RESUMES.get(job["resumes_from"] or "", "resume on {to}")
     if job.get("is_held_after_crashes"):
         action = _HOLDS
+    elif has_no_start(job):
+        action = _NO_START
     if last := job.get("last_running_unix_seconds"):
         # The advice stays last, because it ends in a command.
         outcome, separator, advice = action.partition(". ")
         known = f"last known to run at {utc_text(last)}; it may have ended since"
         action = f"{outcome} ({known}){separator}{advice}"
     return action.format(to=job["to_name"], id=job["id"])
+
+
+def has_no_start(job: RecoveryJob) -> bool:
+    """Whether a job that waited becomes interrupted, because nothing proves that it never ran."""
+    is_interrupted = job["resumes_from"] == "interrupted" and not job.get("recovered_as")
+    return is_interrupted and job["to_node"] is not None and job.get("has_started") is False
+
+
+def resume_hints(jobs: Sequence[RecoveryJob]) -> list[str]:
+    """Return, for each user, the command that queues the jobs without a recorded start again."""
+    by_user: dict[str, list[str]] = {}
+    for job in filter(has_no_start, jobs):
+        by_user.setdefault(job["user"], []).append(job["id"])
+    return [
+        f"{user} has {counted(len(ids), 'job')} with no recorded start. To go on: "
+        f"esnode job resume {' '.join(ids)}"
+        for user, ids in by_user.items()
+    ]
 
 
 def _sign_reclaims(

@@ -4,10 +4,11 @@ import json
 import random
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from cluster.base.structs import replace
 from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.client import AgentEndpoint, AgentRefused, AgentStopped, AgentUnreachable
 from esnode.client.routes import fetch
@@ -45,7 +46,8 @@ from esnode.sdk.jobs.jobs import explain_if_migrated, fetch_job, only_job
 
 TRIES = 3
 _CHECK_SECONDS = 30.0
-_SPEC_BYTES_MAX = 255 * 1024
+_NOT_SUBMITTED = "The job was not submitted. To queue it for a node that joins later, add --force."
+SPEC_BYTES_MAX = 255 * 1024
 """The agent's limit for a request, less the rest of a submission."""
 
 
@@ -69,11 +71,12 @@ class JobPlan(Plan):
 
     def _execute(self, run: Run) -> bool:
         run.job_id = self.job_id
-        run.document = self._submit(run.session.endpoint)
+        run.document = self.submit(run.session.endpoint)
         return True
 
-    def _submit(self, endpoint: AgentEndpoint) -> JobDocument:
-        body = {"job": self.job_id, "spec": document_of(self.spec)}
+    def submit(self, endpoint: AgentEndpoint, more: Sequence[object] = ()) -> JobDocument:
+        """Send the request, which may carry more jobs."""
+        body = {"job": self.job_id, "spec": document_of(self.spec), "more": more}
         for attempt in range(1, TRIES + 1):
             try:
                 return fetch(endpoint, SUBMIT_JOB, body=body)
@@ -210,30 +213,62 @@ class HeldJobCancellation(StopPlan):
         return True
 
 
-def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool) -> JobPlan:
-    """Validate a job and, unless `force`, check that some node could run it."""
-    from esnode.jobs.model.ids import make_ordered_job_id
-    from esnode.sdk.jobs.predecessors import with_predecessor_ids
+class JobPlanner:
+    """Plans submissions. Jobs that are alike share one check, and one choice of predecessors."""
 
-    try:
-        job = spec if isinstance(spec, JobSpec) else submitted_spec(dict(spec))
-    except SpecRefused as refused:
-        raise InvalidRequest(*refused.lines) from None
-    job, predecessor_names = with_predecessor_ids(session, job)
-    _check_size(job)
-    job_id = make_ordered_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
-    notes = spec_notes(job)
-    check = None if force else _fetch_check(session.endpoint, job)
-    warnings = _check_feasible(check, job) if check else ()
-    return JobPlan(
-        steps=(f"submit job {job_id} ({job.name})",),
-        warnings=(*warnings, *notes),
-        job_id=job_id,
-        spec=job,
-        notes=notes,
-        predecessor_names=predecessor_names,
-        only_peer=_only_peer(check) if check else "",
-    )
+    def __init__(self, session: Session, *, force: bool) -> None:
+        self._session = session
+        self._force = force
+        self._checks: dict[object, JobCheck | None] = {}
+        self._predecessors: dict[object, tuple[JobSpec, tuple[str, ...]]] = {}
+
+    def plan(self, spec: Mapping[str, Any] | JobSpec) -> JobPlan:
+        """Validate a job and, unless `force`, check that some node could run it."""
+        from esnode.jobs.model.ids import make_ordered_job_id
+
+        try:
+            job = spec if isinstance(spec, JobSpec) else submitted_spec(dict(spec))
+        except SpecRefused as refused:
+            raise InvalidRequest(*refused.lines) from None
+        job, predecessor_names = self._with_predecessor_ids(job)
+        _check_size(job)
+        job_id = make_ordered_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
+        notes = spec_notes(job)
+        check = None if self._force else self._check(job)
+        warnings = _check_feasible(check, job, _NOT_SUBMITTED) if check else ()
+        return JobPlan(
+            steps=(f"submit job {job_id} ({job.name})",),
+            warnings=(*warnings, *notes),
+            job_id=job_id,
+            spec=job,
+            notes=notes,
+            predecessor_names=predecessor_names,
+            only_peer=_only_peer(check) if check else "",
+        )
+
+    def _with_predecessor_ids(self, job: JobSpec) -> tuple[JobSpec, tuple[str, ...]]:
+        from esnode.sdk.jobs.predecessors import with_predecessor_ids
+
+        key = job.after, job.after_any
+        if key not in self._predecessors:
+            self._predecessors[key] = with_predecessor_ids(self._session, job)
+        selected, names = self._predecessors[key]
+        return replace(job, after=selected.after, after_any=selected.after_any), names
+
+    def _check(self, job: JobSpec) -> JobCheck | None:
+        """A node's answer depends on a job's resources, its program and the paths that it names."""
+        needs = job.command[0], *(word for word in job.command if "/" in word)
+        search_path = tuple(pair for pair in job.environment if pair[0] == "PATH")
+        key = replace(job, name="", command=needs, environment=search_path)
+        if key not in self._checks:
+            self._checks[key] = _fetch_check(self._session.endpoint, job)
+        return self._checks[key]
+
+
+def feasibility_warnings(endpoint: AgentEndpoint, spec: JobSpec, advice: str) -> list[str]:
+    """Raise `Rejected`, with the advice, if certainly no node can run a job."""
+    check = _fetch_check(endpoint, spec)
+    return _check_feasible(check, spec, advice) if check else []
 
 
 def plan_stop(session: Session, text: str, purpose: str, reason: str) -> StopPlan:
@@ -323,10 +358,10 @@ def _wait_until_stopped(
 
 def _check_size(spec: JobSpec) -> None:
     """Name the field that makes a request too large; the agent could only answer with 413."""
-    if (size_bytes := len(json.dumps(document_of(spec)))) <= _SPEC_BYTES_MAX:
+    if (size_bytes := len(json.dumps(document_of(spec)))) <= SPEC_BYTES_MAX:
         return
     largest = max(KEYS.values(), key=lambda key: len(str(getattr(spec, key.attribute))))
-    problem = f"the job takes {size_bytes // 1024:,} KiB, and at most {_SPEC_BYTES_MAX // 1024} fit"
+    problem = f"the job takes {size_bytes // 1024:,} KiB, and at most {SPEC_BYTES_MAX // 1024} fit"
     advice = f"Shorten its largest field, {largest.path}"
     if largest.path == "placement.nodes":
         advice = (
@@ -363,12 +398,11 @@ def _only_peer(check: JobCheck) -> str:
     return able[0] if len(able) == 1 and check["asked"] not in ("", able[0]) else ""
 
 
-def _check_feasible(result: JobCheck, spec: JobSpec) -> list[str]:
+def _check_feasible(result: JobCheck, spec: JobSpec, advice: str) -> list[str]:
     """Raise if certainly no node can run the job; otherwise return warnings."""
     no_program = f"{spec.command[0]!r} is not installed, or not on the job's PATH"
     reason = result["reason"].replace(NO_PROGRAM, no_program)
     if result["is_impossible"]:
-        advice = "The job was not submitted. To queue it for a node that joins later, add --force."
         raise Rejected(" ".join(reason.splitlines()), advice)
     if reason:
         return [reason]

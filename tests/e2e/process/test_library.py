@@ -215,6 +215,26 @@ def test_job_is_submitted_once_and_awaited(operator):
     assert (job["id"], job["result"]) == (job_id, "failed")
 
 
+def test_many_jobs_are_submitted_once_and_one_is_updated(operator):
+    gate = operator.apply(operator.plan_job({"name": "gate", "command": ["sleep", "600"]})).job_id
+    specs = [
+        {"name": f"run-{n}", "command": ["echo", str(n)], "after": ["gate"]} for n in range(130)
+    ]
+    plan = operator.plan_jobs(specs)
+
+    operator.apply(plan)
+    plan.submitted_ids.clear()  # as if every answer was lost
+    operator.apply(plan)
+    update = operator.plan_job_update("run-129", {"environment": {"A": "1"}})
+    document = operator.apply(update).document
+
+    assert len(set(plan.submitted_ids)) == 130
+    assert document["id"] == plan.submitted_ids[-1]
+    assert document["spec"]["command"] == ["echo", "129"]
+    assert (document["spec"]["after"], document["spec"]["environment"]["A"]) == ([gate], "1")
+    operator.apply(operator.plan_job_cancellation(gate), timeout_seconds=30)
+
+
 def test_job_is_migrated_drained_stopped_and_cancelled_on_any_node(operator):
     plan = operator.plan_job({"name": "moves", **SLEEP, "placement": {"nodes": [ONE, TWO]}})
     job_id = operator.apply(plan).job_id

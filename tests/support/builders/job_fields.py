@@ -19,6 +19,7 @@ AS_0_12_0_STORED = {
     "JOB_AFTER_ANY_FOR_ESNODE": "01aaaaaaaaaaaaaaaaaaaaaaaa",
     "JOB_AT_MOST_FOR_ESNODE": "3",
     "JOB_SHARED_FOR_ESNODE": "True",
+    "JOB_RETRIES_FOR_ESNODE": "2",
     "JOB_LOG_COPY_FOR_ESNODE": "/logs/%j.out",
 }
 

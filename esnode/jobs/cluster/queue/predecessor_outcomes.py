@@ -15,6 +15,8 @@ class Outcome(Enum):
 
     OPEN = auto()
     """It may still succeed."""
+    AT_LIMIT = auto()
+    """It has ended, but a resume is the usual way to its success."""
     SUCCEEDED = auto()
     UNSUCCESSFUL = auto()
 
@@ -53,7 +55,11 @@ def finding_of(record: PeerJobRecord) -> Finding:
     if record.is_cancelled:
         return CANCELLED
     if record.result == Result.FAILED:
-        return Finding(Outcome.UNSUCCESSFUL, "failed")
+        return Finding(
+            Outcome.UNSUCCESSFUL, "failed; correct it with `job update`, then resume both"
+        )
     if record.is_final:
         return Finding(Outcome.UNSUCCESSFUL, f"was {record.result} and cannot be resumed")
+    if record.is_at_limit:
+        return Finding(Outcome.AT_LIMIT, "was stopped at its limit; resume or cancel that job")
     return Finding(Outcome.OPEN, f"was {record.result}; resume or cancel that job")

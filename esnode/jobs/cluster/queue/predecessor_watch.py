@@ -7,8 +7,10 @@ The waiting job's node asks, and no other node keeps any state. A job that is mo
 therefore followed by its new node, and its predecessor may run on an older agent.
 """
 
+import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import field
+from typing import NamedTuple
 
 import structlog
 import trio
@@ -30,7 +32,6 @@ from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
-from esnode.jobs.model.predecessors import predecessors_of
 from esnode.jobs.model.records import AnyRecord, Ended, PredecessorsEnded, Result
 from esnode.model.job_states import Phase
 
@@ -44,9 +45,27 @@ _OTHERS_NAMED_MAX = 4
 """More names would not fit into the reason that peers receive."""
 _RESUME_SECONDS = 10.0
 """A resumed job does not fail again this soon, so a pipeline can be resumed in any order."""
+_STORE_SECONDS = 60.0
+"""Outcomes that release no job are stored together. Each record also renews the job's backup."""
 
 _Records = Mapping[NodeId | None, PeerJobRecord]
 """Of one job, by node. None is this node."""
+
+
+class _Wait(NamedTuple):
+    """What a job waits for. The runs of a sweep share this, and are judged once."""
+
+    after: tuple[str, ...]
+    after_any: tuple[str, ...]
+
+
+class _Progress(NamedTuple):
+    """A wait's predecessors, by what is known of them."""
+
+    obstacle: str
+    """One whose success is needed in vain; empty if there is none."""
+    ended: tuple[str, ...]
+    unfinished: tuple[str, ...]
 
 
 @dataclass(slots=True, kw_only=True)
@@ -73,6 +92,9 @@ class PredecessorWatch:
     _known: dict[str, _Predecessor] = field(default_factory=dict)
     _submitted_name: tuple[str, str] = ("", "")
     """The ID and name of the last submission's first predecessor, if that is on another node."""
+    _waits: tuple[object, Mapping[_Wait, Sequence[Job]]] = (None, {})
+    """The job table's revision, and the waiting jobs at that revision."""
+    _stored_at: float = -math.inf
     _woken: trio.Event = field(default_factory=trio.Event)
 
     def wake(self) -> None:
@@ -81,7 +103,10 @@ class PredecessorWatch:
 
     def why_waiting(self) -> dict[JobId, str]:
         """Return the jobs that wait for other jobs, with the reason."""
-        return {job.id: self._reason(job) for job in self._waiting()}
+        reasons: dict[JobId, str] = {}
+        for wait, jobs in self._waiting().items():
+            reasons |= dict.fromkeys((job.id for job in jobs), self._reason(self._progress(wait)))
+        return reasons
 
     async def first_unknown(self, job_ids: Sequence[str]) -> str:
         """Return a job of which no node that answers has a record; empty if there is none."""
@@ -107,36 +132,69 @@ class PredecessorWatch:
             with until_snapshot(_POLL_SECONDS):
                 await self._woken.wait()
 
-    def _waiting(self) -> list[Job]:
-        return [job for job in self.work.job_table.held(Phase.QUEUED) if job.awaits_predecessors]
+    def _waiting(self) -> Mapping[_Wait, Sequence[Job]]:
+        table = self.work.job_table
+        if self._waits[0] != (revision := (table, table.revision)):
+            waits: dict[_Wait, list[Job]] = {}
+            for job in table.held(Phase.QUEUED):
+                if job.spec is not None and job.awaits_predecessors:
+                    waits.setdefault(_Wait(job.spec.after, job.spec.after_any), []).append(job)
+            self._waits = revision, waits
+        return self._waits[1]
 
     def _members(self) -> list[PeerNode]:
         return [peer for peer in self.roster() if not peer.has_left]
 
     async def _check(self) -> int:
         """Bring every finding up to date and act on it; return how many peers were asked."""
-        wanted = (other for job in self._waiting() for other in predecessors_of(job.spec))
+        wanted = (other for wait in self._waiting() for other in (*wait.after, *wait.after_any))
         self._known = {job: self._known.get(job) or _Predecessor() for job in wanted}
-        if not self._known:
-            return 0
+        # A success is final, and must not be forgotten if the job expires before that is stored.
+        followed = {
+            job_id: known
+            for job_id, known in self._known.items()
+            if self._outcome(job_id) is not Outcome.SUCCEEDED
+        }
+        asked_count = await self._follow(followed) if followed else 0
+        progress = {wait: self._progress(wait) for wait in self._waiting()}
+        for job_id in {one.obstacle or next(iter(one.unfinished), "") for one in progress.values()}:
+            await self._look_up_name(job_id)
+        await self._store(progress)
+        return asked_count
+
+    async def _follow(self, followed: Mapping[str, _Predecessor]) -> int:
         peers = self._members()
-        is_search = not all(known.owner for known in self._known.values())
+        is_search = not all(known.owner for known in followed.values())
         if not is_search:
-            owners = {node for known in self._known.values() for node in known.owner}
+            owners = {node for known in followed.values() for node in known.owner}
             peers = [peer for peer in peers if peer.node_id in owners]
-        records, silent = await self._ask(peers, list(self._known))
-        for job_id, known in self._known.items():
+        records, silent = await self._ask(peers, list(followed))
+        for job_id, known in followed.items():
             known.owner = owner_of(records[job_id])
-        is_any_missing = is_search and not all(known.owner for known in self._known.values())
+        is_any_missing = is_search and not all(known.owner for known in followed.values())
         backups = await self.held_jobs(()) if is_any_missing and not silent else ()
         stranded = {held.backup.job: held.backup.node_name for held in backups}
-        for job_id, known in self._known.items():
+        for job_id, known in followed.items():
             known.finding = self._evaluate(job_id, records[job_id], silent, stranded.get(job_id))
-        for job_id in {self._shown_predecessor(job) for job in self._waiting()}:
-            await self._look_up_name(job_id)
-        if any(map(self._record_for, self._waiting())):
-            await self.work.change_queued(self._record_for)
         return len(peers)
+
+    async def _store(self, progress: Mapping[_Wait, _Progress]) -> None:
+        """Fail or release jobs at once, and store other outcomes if that is due."""
+        is_due = self.clock() - self._stored_at >= _STORE_SECONDS
+        to_store = {
+            wait: one
+            for wait, one in progress.items()
+            if one.obstacle or not one.unfinished or (one.ended and is_due)
+        }
+
+        def record_of(job: Job) -> AnyRecord | None:
+            found = job.spec and to_store.get(_Wait(job.spec.after, job.spec.after_any))
+            return self._record_for(job, found) if found else None
+
+        if any(record_of(job) for wait in to_store for job in self._waiting().get(wait, ())):
+            await self.work.change_queued(record_of)
+            if any(one.unfinished and not one.obstacle for one in to_store.values()):
+                self._stored_at = self.clock()
 
     async def _ask(
         self, peers: Sequence[PeerNode], job_ids: Sequence[str]
@@ -197,15 +255,16 @@ class PredecessorWatch:
         known = self._known.get(job_id)
         return known.finding.outcome if known and known.finding else Outcome.OPEN
 
-    def _obstacle(self, job: Job) -> str:
-        """Return a predecessor whose success the job needs in vain; empty if there is none."""
-        needed = job.spec.after if job.spec else ()
-        return next((other for other in needed if self._outcome(other) is Outcome.UNSUCCESSFUL), "")
-
-    def _shown_predecessor(self, job: Job) -> str:
-        predecessors = predecessors_of(job.spec)
-        unfinished = (other for other in predecessors if self._outcome(other) is Outcome.OPEN)
-        return self._obstacle(job) or next(unfinished, predecessors[0])
+    def _progress(self, wait: _Wait) -> _Progress:
+        failed = (job for job in wait.after if self._outcome(job) is Outcome.UNSUCCESSFUL)
+        is_unfinished = {job: self._outcome(job) is Outcome.OPEN for job in wait.after_any}
+        is_unfinished |= {job: self._outcome(job) is not Outcome.SUCCEEDED for job in wait.after}
+        in_order = dict.fromkeys((*wait.after, *wait.after_any))
+        return _Progress(
+            obstacle=next(failed, ""),
+            ended=tuple(job for job in in_order if not is_unfinished[job]),
+            unfinished=tuple(job for job in in_order if is_unfinished[job]),
+        )
 
     def _label(self, job_id: str) -> str:
         known = self._known.get(job_id) or _Predecessor()
@@ -217,9 +276,9 @@ class PredecessorWatch:
         label = self._label(job_id)
         return f"{label}, which {known.finding.text}" if known.finding else label
 
-    def _reason(self, job: Job) -> str:
-        predecessors = predecessors_of(job.spec)
-        first = self._shown_predecessor(job)
+    def _reason(self, progress: _Progress) -> str:
+        predecessors = progress.unfinished or progress.ended
+        first = progress.obstacle or predecessors[0]
         if len(predecessors) == 1:
             return f"waits for {self._describe(first)}"
         others = [other for other in predecessors if other != first][:_OTHERS_NAMED_MAX]
@@ -228,13 +287,13 @@ class PredecessorWatch:
             f"also for {', '.join(map(self._label, others))}"
         )
 
-    def _record_for(self, job: Job) -> AnyRecord | None:
+    def _record_for(self, job: Job, progress: _Progress) -> AnyRecord | None:
         """Return the record that fails a queued job or stores new outcomes; None if neither."""
         # During a migration, the destination already has the spec, and will check by itself.
-        if not job.awaits_predecessors or self.work.deps.cluster.is_migrating(job.id):
+        if self.work.deps.cluster.is_migrating(job.id):
             return None
         now = self.work.unix_now()
-        if obstacle := self._obstacle(job):
+        if obstacle := progress.obstacle:
             if job.resumes_count and abs(now - (job.requeued_unix_seconds or 0)) < _RESUME_SECONDS:
                 return None
             return Ended(
@@ -244,9 +303,6 @@ class PredecessorWatch:
                 result=Result.FAILED,
                 reason=f"not started: it needs the success of {self._describe(obstacle)}",
             )
-        ended = [one for one in predecessors_of(job.spec) if self._outcome(one) is not Outcome.OPEN]
-        if not ended:
-            return None
         return PredecessorsEnded(
-            job=job.id, epoch=job.came_epoch, at_unix_seconds=now, predecessors=tuple(ended)
+            job=job.id, epoch=job.came_epoch, at_unix_seconds=now, predecessors=progress.ended
         )

@@ -46,6 +46,7 @@ from esnode.jobs.cluster.recovery.backups import (
 from esnode.jobs.cluster.recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.jobs.manager import LONG_QUEUE_COUNT, WorkloadManager
 from esnode.jobs.migration.job_wire import JobTooLarge, encode_job, explain_refusal
+from esnode.jobs.model.caller import update_count
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.predecessors import predecessors_of
@@ -513,6 +514,10 @@ class BackupSender:
             )
             if peers and not any(groups):
                 reason = "the job's placement.nodes or placement.racks allows no reachable peer"
+        if previous is not None and previous.backup.update_count != backup.update_count:
+            # An earlier holder drops the superseded spec, or a recovery could start that.
+            for node in (informed & {peer.node_id for peer in peers}) - {holder}:
+                await self._request(node, backup.public())
         if holder is not None:
             informed.add(holder)
 
@@ -620,9 +625,11 @@ def _needs_backup(job: Job) -> bool:
 
 
 def _describes(backup: JobBackup, job: Job) -> bool:
-    """Return whether a backup is of the job's present epoch, run and stopped state."""
+    """Return whether a backup is of the job's present epoch, run, spec and stopped state."""
     is_same_run = (backup.epoch, backup.resumes) == (job.epoch, job.resumes_count)
-    return is_same_run and backup.is_unfinished and backup.stopped_state == stopped_state(job)
+    is_same_spec = job.spec is None or backup.update_count == update_count(job.spec.environment)
+    is_same_state = backup.is_unfinished and backup.stopped_state == stopped_state(job)
+    return is_same_run and is_same_spec and is_same_state
 
 
 def _has_ended(job: Job) -> bool:

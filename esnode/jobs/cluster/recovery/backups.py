@@ -22,6 +22,7 @@ from cluster.base.structs import replace
 from cluster.migration.messages import REASON_CHARACTERS_MAX, WORK_BYTES_MAX, printable
 from cluster.migration.ownership import EPOCH_MAX
 from esnode.jobs.migration.job_wire import decode_job
+from esnode.jobs.model.caller import update_count
 from esnode.jobs.model.crashes import CRASHES_MAX, HELD_AFTER_CRASHES
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
@@ -101,12 +102,19 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     """The job has `notify`, so the alert for its dead node names it."""
     at_most: _Count | msgspec.UnsetType = msgspec.UNSET
     """The job's `at_most`, in which it keeps its place while its node is silent."""
+    updates: _Count | msgspec.UnsetType = msgspec.UNSET
+    """How often the user has corrected the spec. A spec with a lower count must not run."""
 
     @property
     def version(self) -> tuple[int, int, int, int]:
         """Orders the backups of one job: open, closed, stopped, and finally closed."""
         stage = 3 if self.is_final else 2 if self.stopped_state else int(self.is_closed)
         return self.epoch, self.resumes, stage, self.attempts
+
+    @property
+    def update_count(self) -> int:
+        """`updates`, which a record leaves out while it is 0."""
+        return self.updates or 0
 
     @property
     def is_unfinished(self) -> bool:
@@ -164,6 +172,7 @@ def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
         name=_text(job.name),
         notifies=job.spec.notifies or msgspec.UNSET,
         at_most=job.spec.at_most or msgspec.UNSET,
+        updates=update_count(job.spec.environment) or msgspec.UNSET,
         user=_text(job.owner.user),
         uid=job.owner.uid,
         priority=job.spec.priority,
@@ -181,9 +190,9 @@ def merged(stored: JobBackup | None, new: JobBackup) -> JobBackup:
     """Return the backup to keep. Requests may be repeated, delayed or reordered."""
     if stored is None:
         return new
-    if new.version < stored.version:
+    if (new.version, new.update_count) < (stored.version, stored.update_count):
         return stored
-    if new.work or not new.is_unfinished:
+    if new.work or not new.is_unfinished or new.update_count > stored.update_count:
         return new
     reason = new.unprotected_reason or stored.unprotected_reason
     return msgspec.structs.replace(new, work=stored.work, unprotected_reason=reason)
@@ -299,7 +308,9 @@ def recovery_records(
         reason = "; ".join(filter(None, (backup.stopped_reason, reason)))
     elif not restarts_by_itself(spec):
         result = Result.INTERRUPTED
-        reason = f"{reason}; the job may have run there and is not idempotent"
+        reason += "; the job may have run there and is not idempotent"
+        if backup is not None and not backup.attempts:
+            reason += ", but no start was recorded"
     elif backup is not None and backup.crashes_with_node >= CRASHES_MAX:
         result = Result.INTERRUPTED
         reason = f"{reason}; {HELD_AFTER_CRASHES}"

@@ -44,6 +44,7 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
 from esnode.jobs.model.records import AnyRecord, ReclaimedByPeer, Result
 from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.uncoded_text import is_limit_reason
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -81,6 +82,8 @@ class PeerJobRecord:
     is_cancelled: bool = False
     is_final: bool = False
     """The job has ended without success, and cannot be resumed."""
+    is_at_limit: bool = False
+    """The agent has stopped the job at its time or memory limit, and will not start it again."""
 
     @property
     def is_closed(self) -> bool:
@@ -221,6 +224,10 @@ class OwnershipMonitor:
                     more = (*(more or ("", False)), True)
                 elif job is not None and _is_stopped_for_good(job):
                     more = (*(more or ("", False)), False, True)
+                elif (
+                    job is not None and job.result is Result.STOPPED and is_limit_reason(job.reason)
+                ):
+                    more = (*(more or ("", False)), False, False, True)
                 rows.append((name, epoch, phase, reclaimed_epoch, *outcome, *more))
         return tuple(rows)
 
@@ -506,7 +513,7 @@ def _read(data: bytes) -> tuple[PeerJobRecord, ...]:
 def _read_row(row: object) -> PeerJobRecord:
     match row:
         # `more` holds the optional fields: the destination, result and reason, and
-        # then the reclaim's target, `is_busy`, `is_cancelled` and `is_final`.
+        # then the reclaim's target, `is_busy`, `is_cancelled`, `is_final` and `is_at_limit`.
         case (str() as job, int() as epoch, str() as phase, int() as reclaimed_epoch, *more):
             to_node, result, reason = _read_outcome(more)
             return PeerJobRecord(
@@ -521,6 +528,7 @@ def _read_row(row: object) -> PeerJobRecord:
                 is_busy=len(more) > 4 and more[4] is True,
                 is_cancelled=len(more) > 5 and more[5] is True,
                 is_final=len(more) > 6 and more[6] is True,
+                is_at_limit=len(more) > 7 and more[7] is True,
             )
         case _:
             raise Malformed("malformed job ownership entry")

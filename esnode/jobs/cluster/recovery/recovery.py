@@ -132,7 +132,8 @@ def plan_recovery(
         )
         return JobRecovery(backup=backup, reason=reason, may_have_ended=True)
 
-    holders = [(node, copy) for node, copy in held if copy.has_spec]
+    current = _with_current_spec([copy for _, copy in held])
+    holders = [(node, copy) for node, copy in held if copy in current]
     if backup.stopped_state:  # a holder that missed the stop would start the job
         holders = [(node, copy) for node, copy in holders if copy.backup.stopped_state]
 
@@ -186,9 +187,15 @@ def _latest(held: Iterable[HeldBackup]) -> HeldBackup:
     return max(held, key=order)
 
 
+def _with_current_spec(copies: Sequence[HeldBackup]) -> list[HeldBackup]:
+    """Return the copies that have a spec which no update has superseded."""
+    count = max(copy.backup.update_count for copy in copies)
+    return [copy for copy in copies if copy.has_spec and copy.backup.update_count == count]
+
+
 def _combined(copies: Sequence[HeldBackup]) -> HeldBackup:
     """Return the latest copy of a backup, with a refusal only if no holder can run the job."""
-    refusals = [copy.refusal for copy in copies if copy.has_spec]
+    refusals = [copy.refusal for copy in _with_current_spec(copies)]
     refusal = refusals[0] if refusals and all(refusals) else ""
     return msgspec.structs.replace(_latest(copies), has_spec=bool(refusals), refusal=refusal)
 
@@ -458,6 +465,7 @@ def _describe_job(plan: JobRecovery, name_of: Callable[[NodeId], str]) -> Recove
         "epoch": plan.epoch or None,
         "resumes_from": plan.resumes_from or None,
         "is_signed": plan.is_signed,
+        "has_started": backup.attempts > 0,
         "reason": plan.reason,
         "is_held_after_crashes": backup.crashes_with_node >= CRASHES_MAX,
         "may_have_ended": plan.may_have_ended,

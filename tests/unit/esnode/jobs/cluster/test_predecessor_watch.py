@@ -8,6 +8,7 @@ import trio
 import trio.testing
 
 from cluster.base.ids import NodeId
+from cluster.base.structs import replace
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queue.predecessor_watch import PredecessorWatch
 from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
@@ -94,10 +95,33 @@ def fate(field, replies, *, has_backup=False):
         ([record("ended", result="failed"), record("running", 5)], "waits", "waits"),
         ([record("ended", result="interrupted"), {}], "waits", "waits"),
         ([record("ended", result="stopped", is_final=True), {}], "failed", "starts"),
+        ([record("ended", result="stopped"), {}], "waits", "waits"),
+        ([record("ended", result="stopped", is_at_limit=True), {}], "waits", "starts"),
     ],
 )
 def test_only_the_latest_owners_record_or_a_lasting_absence_ends_a_wait(replies, after, after_any):
     assert (fate("after", replies), fate("after_any", replies)) == (after, after_any)
+
+
+async def test_outcomes_are_stored_once_a_minute_and_at_the_release(autojump_clock):
+    others = [make_job_id(0.0, random.Random(seed)) for seed in range(10, 110)]
+    rows = {
+        job: PeerJobRecord(job=job, epoch=1, phase="running", reclaimed_epoch=0) for job in others
+    }
+    watch = watching("after", [rows, {}], predecessors=others)
+    table = watch.work.job_table
+    revision = table.revision
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(watch.run)
+        for job in others:
+            rows[job] = replace(rows[job], phase="ended", result="succeeded")
+            await trio.sleep(3)
+            del rows[job]  # it expires before its outcome is stored
+        nursery.cancel_scope.cancel()
+
+    assert table.get(JOB).is_eligible
+    assert table.revision - revision <= 300 / 60 + 1
 
 
 def test_a_job_waits_for_the_recovery_of_a_removed_nodes_job():

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from esnode.jobs.model.field_variables import FIELD_VARIABLES
+from esnode.jobs.model.spec import KEYS, OLDEST_SUPPORTED
 from esnode.jobs.model.spec_parser import SpecRefused, document_of, spec_of, submitted_spec
 from esnode.jobs.model.stored_spec import decode_stored_spec, encode_stored_spec
 from tests.support.builders.job_fields import document_with_variable, spec_with_field
@@ -18,7 +19,8 @@ def test_field_is_stored_under_its_name(variable):
 
     stored = encode_stored_spec(spec)
 
-    assert "environment" not in json.loads(stored)
+    is_new = KEYS[FIELD_VARIABLES[variable]].since > OLDEST_SUPPORTED
+    assert ("environment" in json.loads(stored)) == is_new
     assert decode_stored_spec(stored) == spec
 
 

@@ -4,9 +4,11 @@ import pytest
 
 from cluster.base.structs import replace
 from cluster.migration.commands import Reclaim
+from esnode.jobs.cluster.recovery.backups import merged
 from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord, may_take
 from esnode.jobs.cluster.recovery.recovery import HeldBackup, plan_recovery
-from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, backup, stopped
+from esnode.jobs.model.updates import updated_spec
+from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job, stopped
 
 OFF = [OWNER.hex()]
 RECLAIM = Reclaim(job=JOB, epoch=1001, from_node=OWNER, to_node=HOLDER, evidence="")
@@ -156,3 +158,16 @@ def test_one_dissenting_peer_blocks_a_reclaim(difference):
     assert may_take(RECLAIM, [agreeing])
     assert not may_take(RECLAIM, [agreeing, None])
     assert not may_take(RECLAIM, [agreeing, replace(agreeing, **difference)])
+
+
+def test_a_superseded_spec_is_neither_kept_nor_recovered():
+    old = backup()
+    updated = backup(job(updated_spec(SPEC, {"command": ["corrected"]})))
+    copies = [
+        (HOLDER, HeldBackup(backup=old.public(), has_spec=True, resumes_from="checkpoint")),
+        (OTHER, HeldBackup(backup=updated.public(), has_spec=False)),
+    ]
+
+    assert plan_recovery(copies, {}, None, [OWNER.hex()]).to_node is None
+    assert merged(old, updated.public()).work == b""
+    assert merged(updated, old) == updated

@@ -1,0 +1,62 @@
+"""Submits many jobs with few requests."""
+
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from esnode.jobs.model.batches import BATCH_JOBS_MAX, differences
+from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.spec_parser import document_of
+from esnode.sdk.base.errors import InvalidRequest
+from esnode.sdk.base.plan import Plan, Run
+from esnode.sdk.base.session import Session
+from esnode.sdk.jobs.job_control import SPEC_BYTES_MAX, JobPlan, JobPlanner
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class JobBatchPlan(Plan):
+    """The submission of many jobs, in order."""
+
+    jobs: tuple[JobPlan, ...]
+    submitted_ids: list[str] = field(default_factory=list, init=False)
+    """The jobs that the agent has confirmed so far. Applying the plan again submits the rest."""
+
+    def _execute(self, run: Run) -> bool:
+        while waiting := self.jobs[len(self.submitted_ids) :]:
+            first = waiting[0]
+            more = list(_batch_after(first, waiting[1:BATCH_JOBS_MAX]))
+            document = first.submit(run.session.endpoint, more)
+            run.document = run.once("first job", partial(dict, document))
+            # An agent of 0.12.0 takes only the first job of a request.
+            self.submitted_ids.extend((first.job_id, *(document.get("more_ids") or ())))
+        run.job_id = self.jobs[0].job_id
+        return True
+
+
+def _batch_after(first: JobPlan, later: Sequence[JobPlan]) -> Iterator[dict[str, Any]]:
+    """Yield the entries of `more` that fit into the first job's request."""
+    base = document_of(first.spec)
+    size_bytes = len(json.dumps(base))
+    for plan in later:
+        entry = {"job": plan.job_id, "spec": differences(base, document_of(plan.spec))}
+        size_bytes += len(json.dumps(entry)) + len(", ")
+        if size_bytes > SPEC_BYTES_MAX:
+            return
+        yield entry
+
+
+def plan_jobs(
+    session: Session, specs: Iterable[Mapping[str, Any] | JobSpec], *, force: bool
+) -> JobBatchPlan:
+    """Plan every job before any is submitted."""
+    planner = JobPlanner(session, force=force)
+    plans = tuple(map(planner.plan, specs))
+    if not plans:
+        raise InvalidRequest("there is no job to submit")
+    return JobBatchPlan(
+        steps=tuple(step for plan in plans for step in plan.steps),
+        warnings=tuple(dict.fromkeys(line for plan in plans for line in plan.warnings)),
+        jobs=plans,
+    )
