@@ -18,7 +18,7 @@ _SHELL_CHARACTERS = frozenset("|&;<>()$`*?[{~")
 _SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`")
 _SETS_UP_SHELL = re.compile(
-    r"""(?:\w+=\S*\s*)*  # assignments, and then nothing or one of these commands
+    r"""(?:\w+=\S*\s*)*
     (?: (?:export|declare|unset|set|shopt|alias|ulimit|umask|cd|pushd|popd)(?:\s.*)?
       | (?:deactivate|workon)(?:\s.*)?
       | (?:conda|mamba|micromamba|pyenv)\s+(?:de)?activate(?:\s.*)?
@@ -27,6 +27,7 @@ _SETS_UP_SHELL = re.compile(
     )?""",
     re.VERBOSE,
 )
+"""Assignments, and then nothing or a command that only changes the shell."""
 
 
 class ListedCommand(NamedTuple):
