@@ -51,7 +51,9 @@ subprocess.Popen(["perl", "-e", "$SIG{TERM} = sub { sleep 1; exit }; sleep 280"]
 subprocess.run(sys.argv[1:])""",
     "in a pool": """
 from concurrent.futures import ProcessPoolExecutor
-def train(): code = sys.argv[3]; sys.argv[1] = "hook"; exec(code, {})
+def train():
+    sys.exit = os._exit  # the pool would catch SystemExit, and keep its worker
+    code = sys.argv[3]; sys.argv[1] = sys.argv[4]; exec(code, {})
 ProcessPoolExecutor(1).submit(train).exception()""",
 }
 STYLES = [("terminate", signal.SIGTERM), ("signal", signal.SIGUSR1)]
@@ -104,11 +106,15 @@ subprocess.run(sys.argv[1:], env=os.environ | {"LOCAL_RANK": "0"})"""
     assert (code, printed) == (143, "saving\nsaved\n")
 
 
+@pytest.mark.parametrize("style", ["hook", "terminate"])
 @pytest.mark.parametrize("name", PYTHON_LAUNCHERS)
-def test_python_launcher_runs_no_further_statement_under_a_scheduler(tmp_path, scheduler, name):
+def test_python_launcher_runs_no_further_statement_under_a_scheduler(
+    tmp_path, scheduler, name, style
+):
+    (tmp_path / "talkative").touch()
     wrapper = "exec " + python(f"{PYTHON_LAUNCHERS[name]}\nprint('published')")
 
-    code, printed = stopped(tmp_path, wrapper, "hook", **scheduler)
+    code, printed = stopped(tmp_path, wrapper, style, **scheduler)
 
     assert (code, "published" in printed) == (143, False)
     assert (tmp_path / "out/last.pt").exists()

@@ -58,8 +58,8 @@ class CommandStop:
         # A trap that is running keeps its commands. A script that is exiting needs no more signals.
         in_trap = set() if earlier is None else earlier._processes_of_traps(roles)
         bash_startup.set_stop_signal(self._folder, number)
-        shell_suspension.make_room_for_output(roles)
         self.sequence.begin({pid: ticks for pid, ticks in processes.items() if pid not in in_trap})
+        shell_suspension.make_room_for_output(roles, self.sequence.suspended)
         self.is_command_saver = self._command in self.sequence.savers
         is_deferred = self._command in self.sequence.deferred
         self.hides_stop = is_deferred and not roles.passes_exit_code_on(self._command, number)

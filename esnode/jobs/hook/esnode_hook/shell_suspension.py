@@ -58,13 +58,13 @@ def suspend(shells: ProcessSet, send: Callable[[ProcessSet, int], None]) -> None
         send(shells, signal.SIGSTOP)
 
 
-def make_room_for_output(roles: ProcessRoles) -> None:
-    """Enlarge the pipes that shells read, as in `result=$(python train.py)`, before a suspension.
+def make_room_for_output(roles: ProcessRoles, suspended: Collection[int] = ()) -> None:
+    """Enlarge the pipes that shells and suspended scripts read, as in `result=$(python train.py)`.
 
     This may block on a hung file system, so a job's supervisor leaves it to the agent.
     """
     for pid in roles.pids:
-        if roles.is_shell(pid) and roles.children(pid):
+        if pid in suspended or (roles.is_shell(pid) and roles.children(pid)):
             _enlarge_input_pipes(pid)
 
 

@@ -100,9 +100,10 @@ class StopSequence:
         self._helpers = (self._helpers - processes.keys()) | order.helpers
         self.savers |= order.savers
         roles = ProcessRoles(processes, self._environments)
-        shells = self._among(shell_suspension.suspendable(roles, order.wrappers, order.savers))
-        self.suspended |= shells.keys()
-        shell_suspension.suspend(shells, self._send)
+        shells = shell_suspension.suspendable(roles, order.wrappers, order.savers)
+        suspended = self._among(order.scripts.union(shells))
+        self.suspended |= suspended.keys()
+        shell_suspension.suspend(suspended, self._send)
         self._signal(self._among(processes.keys() - order.awaited.keys()), roles)
 
     def _signal(self, processes: ProcessSet, roles: ProcessRoles) -> None:
