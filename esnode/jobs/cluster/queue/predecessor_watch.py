@@ -94,6 +94,8 @@ class PredecessorWatch:
     """The ID and name of the last submission's first predecessor, if that is on another node."""
     _waits: tuple[object, Mapping[_Wait, Sequence[Job]]] = (None, {})
     """The job table's revision, and the waiting jobs at that revision."""
+    _followed_revision: int = -1
+    """Until the job table changes, this node's own jobs need no second look."""
     _stored_at: float = -math.inf
     _woken: trio.Event = field(default_factory=trio.Event)
 
@@ -163,6 +165,11 @@ class PredecessorWatch:
         return asked_count
 
     async def _follow(self, followed: Mapping[str, _Predecessor]) -> int:
+        table = self.work.job_table
+        is_local = all(known.owner == (None,) for known in followed.values())
+        if is_local and self._followed_revision == table.revision:
+            return 0
+        self._followed_revision = table.revision
         peers = self._members()
         is_search = not all(known.owner for known in followed.values())
         if not is_search:

@@ -16,7 +16,10 @@ def client_of(app: App) -> httpx.AsyncClient:
 
 
 async def test_readiness_check_for_a_job_on_another_node_reports_no_job() -> None:
-    app, workloads = App(), SimpleNamespace(views=lambda text="": ())
+    app, workloads = (
+        App(),
+        SimpleNamespace(views=lambda text="": (), journal=SimpleNamespace(folder=None)),
+    )
     stands_in: Any = workloads
     add_job_views(app, stands_in)
 
