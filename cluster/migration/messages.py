@@ -9,18 +9,18 @@ Mutual TLS authenticates them. Only the ownership token is signed, because it is
 """
 
 from dataclasses import field
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
-from cluster.base.codec import Document, Value, decode_document, encode_document
-from cluster.base.errors import Malformed
-from cluster.base.fields import read_number
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.fields import read_text
+from cluster.base.rows import FLAG, Form, OneOf, Row, blob, checked, number, printable, text
 from cluster.base.structs import base_dataclass, dataclass
 from cluster.migration.ownership import (
     DIGEST_BYTES,
+    EPOCH,
+    JOB_ID,
     SignedOwnershipToken,
     read_decision,
-    read_epoch,
-    read_job,
     read_ownership_token,
 )
 
@@ -29,24 +29,31 @@ WORK_BYTES_MAX = 48 * 1024
 DATA_BYTES_MAX = 2**60
 REASON_CHARACTERS_MAX = 300
 TOKEN_BYTES_MAX = 64
+REASON = text(REASON_CHARACTERS_MAX)
 _FORMAT = 1
+_SHORT_REASON = Form(
+    lambda value: printable(read_text(value, REASON_CHARACTERS_MAX)), REASON.writer
+)
+_SIZE = number(DATA_BYTES_MAX)
+_WORK = blob(WORK_BYTES_MAX)
+_SIGNED_TOKEN = Form(checked(bytes, read_ownership_token).reader, lambda token: token.encoded)
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
 class About:
     """Fields common to all messages: the job and its epoch at the source before migration."""
 
-    job: str
-    epoch: int
+    job: Annotated[str, JOB_ID]
+    epoch: Annotated[int, EPOCH]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reserve(About):
     """Create or renew a resource reservation."""
 
-    decision: str
+    decision: Annotated[str, checked(str, read_decision)]
     """The ID of the decision to migrate, for both nodes' audit logs."""
-    work: bytes = field(repr=False)
+    work: Annotated[bytes, _WORK] = field(repr=False)
     """The encoded job specification."""
 
 
@@ -59,13 +66,13 @@ class Cancel(About):
 class Stage(About):
     """Fetch the checkpoint and report progress; repeated until complete."""
 
-    digest: bytes = field(repr=False)
-    manifest_bytes: int
-    data_bytes: int
-    entries_count: int
-    token: bytes = field(repr=False)
+    digest: Annotated[bytes, blob(DIGEST_BYTES, bytes_min=DIGEST_BYTES)] = field(repr=False)
+    manifest_bytes: Annotated[int, _SIZE]
+    data_bytes: Annotated[int, _SIZE]
+    entries_count: Annotated[int, _SIZE]
+    token: Annotated[bytes, blob(TOKEN_BYTES_MAX)] = field(repr=False)
     """Authorizes the download from the source."""
-    is_shared: bool = False
+    is_shared: Annotated[bool, FLAG] = False
     """No longer set. It keeps its position in the message."""
 
 
@@ -73,8 +80,8 @@ class Stage(About):
 class Commit(About):
     """Transfer ownership; repeated until durably accepted or declined."""
 
-    signed_token: SignedOwnershipToken
-    work: bytes = field(repr=False)
+    signed_token: Annotated[SignedOwnershipToken, _SIGNED_TOKEN]
+    work: Annotated[bytes, _WORK] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,21 +96,21 @@ Question: TypeAlias = Reserve | Cancel | Stage | Commit | Settle
 class Reserved(About):
     """Resources are reserved for `ttl_seconds`."""
 
-    ttl_seconds: int
+    ttl_seconds: Annotated[int, _SIZE]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refused(About):
     """The request was rejected without changing the destination's state."""
 
-    reason: str
+    reason: Annotated[str, _SHORT_REASON]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Staging(About):
     """The checkpoint transfer is in progress."""
 
-    verified_bytes: int
+    verified_bytes: Annotated[int, _SIZE]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,14 +127,14 @@ class Accepted(About):
 class Declined(About):
     """The destination durably promises never to run the job with this token."""
 
-    reason: str
+    reason: Annotated[str, _SHORT_REASON]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Superseded(About):
     """A later epoch exists, so the source no longer owns the job."""
 
-    later_epoch: int
+    later_epoch: Annotated[int, EPOCH]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,141 +144,29 @@ class Done(About):
 
 Reply: TypeAlias = Reserved | Refused | Staging | Staged | Accepted | Declined | Superseded | Done
 Message: TypeAlias = Question | Reply
-_TAGS: dict[type[Message], int] = {
-    Reserve: 1,
-    Cancel: 2,
-    Stage: 3,
-    Commit: 4,
-    Settle: 5,
-    Reserved: 11,
-    Refused: 12,
-    Staging: 13,
-    Staged: 14,
-    Accepted: 15,
-    Declined: 16,
-    Superseded: 17,
-    Done: 18,
-}
-"""Each message's tag on the wire. `_read` matches the same numbers."""
+_MESSAGES: OneOf[Message] = OneOf(
+    Row(Reserve, (_FORMAT, 1)),
+    Row(Cancel, (_FORMAT, 2)),
+    Row(Stage, (_FORMAT, 3)),
+    Row(Commit, (_FORMAT, 4)),
+    Row(Settle, (_FORMAT, 5)),
+    Row(Reserved, (_FORMAT, 11)),
+    Row(Refused, (_FORMAT, 12)),
+    Row(Staging, (_FORMAT, 13)),
+    Row(Staged, (_FORMAT, 14)),
+    Row(Accepted, (_FORMAT, 15)),
+    Row(Declined, (_FORMAT, 16)),
+    Row(Superseded, (_FORMAT, 17)),
+    Row(Done, (_FORMAT, 18)),
+)
+"""Each message with its tag on the wire."""
 
 
 def encode_message(message: Message) -> bytes:
     """Encode a message. The caller must respect the size limits."""
-    head: Document = (_FORMAT, _TAGS[type(message)], message.job, message.epoch)
-    return encode_document((*head, *_fields(message)))
-
-
-def _fields(message: Message) -> Document:
-    match message:
-        case Reserve():
-            return (message.decision, message.work)
-        case Stage():
-            sizes = (message.manifest_bytes, message.data_bytes, message.entries_count)
-            return (message.digest, *sizes, message.token, message.is_shared)
-        case Commit():
-            return (message.signed_token.encoded, message.work)
-        case Reserved():
-            return (message.ttl_seconds,)
-        case Refused() | Declined():
-            return (printable(message.reason[:REASON_CHARACTERS_MAX]),)
-        case Staging():
-            return (message.verified_bytes,)
-        case Superseded():
-            return (message.later_epoch,)
-        case Cancel() | Settle() | Staged() | Accepted() | Done():
-            return ()
+    return encode_document(_MESSAGES.write(message))
 
 
 def decode_message(data: bytes) -> Message:
     """Decode a message, ignoring extra trailing fields, or raise `Malformed`."""
-    match decode_document(data):
-        case (1, int() as tag, str() as job, int() as epoch, *fields):
-            return _read(tag, read_job(job), read_epoch(epoch), fields)
-        case _:
-            raise Malformed("unsupported migration message format")
-
-
-def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
-    match tag, fields:
-        case 1, [str() as decision, bytes() as work, *_]:
-            return Reserve(
-                job=job, epoch=epoch, decision=read_decision(decision), work=_read_work(work)
-            )
-        case 2, _:
-            return Cancel(job=job, epoch=epoch)
-        case 3, [bytes() as digest, *_] if len(digest) == DIGEST_BYTES:
-            return _read_stage(job, epoch, digest, fields)
-        case 4, [bytes() as token, bytes() as work, *_]:
-            return Commit(
-                job=job,
-                epoch=epoch,
-                signed_token=read_ownership_token(token),
-                work=_read_work(work),
-            )
-        case 5, _:
-            return Settle(job=job, epoch=epoch)
-        case 11, [int() as ttl_seconds, *_]:
-            return Reserved(
-                job=job, epoch=epoch, ttl_seconds=read_number(ttl_seconds, DATA_BYTES_MAX)
-            )
-        case 12, [str() as reason, *_]:
-            return Refused(job=job, epoch=epoch, reason=_read_reason(reason))
-        case 13, [int() as verified_bytes, *_]:
-            return Staging(
-                job=job, epoch=epoch, verified_bytes=read_number(verified_bytes, DATA_BYTES_MAX)
-            )
-        case 14, _:
-            return Staged(job=job, epoch=epoch)
-        case 15, _:
-            return Accepted(job=job, epoch=epoch)
-        case 16, [str() as reason, *_]:
-            return Declined(job=job, epoch=epoch, reason=_read_reason(reason))
-        case 17, [int() as later_epoch, *_]:
-            return Superseded(job=job, epoch=epoch, later_epoch=read_epoch(later_epoch))
-        case 18, _:
-            return Done(job=job, epoch=epoch)
-        case _:
-            raise Malformed(f"invalid or unsupported migration message of kind {tag}")
-
-
-def _read_stage(job: str, epoch: int, digest: bytes, fields: list[Value]) -> Stage:
-    match fields[1:]:
-        case [
-            int() as manifest_bytes,
-            int() as data_bytes,
-            int() as entries_count,
-            bytes() as token,
-            bool() as is_shared,
-            *_,
-        ] if len(token) <= TOKEN_BYTES_MAX:
-            return Stage(
-                job=job,
-                epoch=epoch,
-                digest=digest,
-                manifest_bytes=read_number(manifest_bytes, DATA_BYTES_MAX),
-                data_bytes=read_number(data_bytes, DATA_BYTES_MAX),
-                entries_count=read_number(entries_count, DATA_BYTES_MAX),
-                token=token,
-                is_shared=is_shared,
-            )
-        case _:
-            raise Malformed("invalid checkpoint description")
-
-
-def _read_work(data: bytes) -> bytes:
-    if len(data) > WORK_BYTES_MAX:
-        raise Malformed(
-            f"job specification has {len(data)} bytes; at most {WORK_BYTES_MAX} allowed"
-        )
-    return data
-
-
-def _read_reason(text: str) -> str:
-    if len(text) > REASON_CHARACTERS_MAX:
-        raise Malformed("reason is too long")
-    return printable(text)
-
-
-def printable(text: str) -> str:
-    """Replace unprintable characters with question marks."""
-    return "".join(char if char.isprintable() else "?" for char in text)
+    return _MESSAGES.read(decode_document(data))

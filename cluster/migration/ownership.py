@@ -13,6 +13,7 @@ from dataclasses import field
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
+from cluster.base.rows import checked
 from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
 from cluster.base.structs import dataclass
 
@@ -129,6 +130,10 @@ def read_epoch(number: int) -> int:
     if isinstance(number, bool) or not 1 <= number <= EPOCH_MAX:
         raise Malformed("invalid job epoch")
     return number
+
+
+JOB_ID = checked(str, read_job)
+EPOCH = checked(int, read_epoch)
 
 
 def read_decision(text: str) -> str:

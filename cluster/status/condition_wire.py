@@ -12,8 +12,8 @@ import re
 from collections.abc import Sequence
 
 from cluster.base.codec import Value, encode_document
+from cluster.base.rows import printable
 from cluster.base.structs import replace
-from cluster.migration.messages import printable
 from cluster.status.conditions import Condition, ConditionKind, Severity
 
 _BYTES_MAX = 400

@@ -11,10 +11,6 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 
-RACK = "rack"
-"""The RPC kind for reports on the responder's rack."""
-VIEW = "view"
-"""The RPC kind for every member's status, without node states."""
 _FORMAT = 1
 _TENTHS = 10
 STATUS_CHARACTERS_MAX = 16

@@ -120,7 +120,7 @@ def decode_summaries(value: "Value") -> tuple[UnmetSummary, ...]:
 
 
 def _decode_summary(entry: "Value") -> UnmetSummary | None:
-    from cluster.migration.messages import printable
+    from cluster.base.rows import printable
 
     match entry:
         case (str() as kind, bool() as is_fault, int() as count, tuple() as names, *_):

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Sequence
 
 from cluster.base.codec import Value
+from cluster.base.rows import printable
 from cluster.base.structs import dataclass, replace
-from cluster.migration.messages import printable
 
 _TEXT_BYTES_MAX = 32
 _NUMBER_MAX = 2**32

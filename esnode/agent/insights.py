@@ -28,7 +28,7 @@ from esnode.control.schedulers.kubernetes.settings import kubernetes_settings
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.node_cluster import describe_node_cluster
 from esnode.federation.service import ClusterService
-from esnode.federation.stop_notices import LEAVE_NOTICE_RPC, STOP_NOTICE_RPC, StopNotices
+from esnode.federation.stop_notices import LEAVE_NOTICE, STOP_NOTICE, StopNotices
 from esnode.insights.history import timeline_log
 from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
 from esnode.insights.history.timeline import EventFilter
@@ -90,8 +90,8 @@ class Insights:
         self.demand = _make_demand_recorder(config, state_folder, cache, power)
         self._minutes = _make_minute_recorder(config, state_folder, power)
         self._minutes_api = _minute_history.MinuteHistoryApi(self._minutes, peers)
-        cluster.rpc_handlers[_minute_history.SERIES_RPC] = self._minutes_api.answer_series
-        cluster.rpc_handlers[_minute_history.HIGHEST_RPC] = self._minutes_api.answer_highest
+        cluster.serve(_minute_history.SERIES, self._minutes_api.answer_series)
+        cluster.serve(_minute_history.HIGHEST_DRAWS, self._minutes_api.answer_highest)
         self.pods = _make_pod_watch(config, environment)
         self._peers = peers
         self.receivers = _make_alert_receivers(config)
@@ -115,11 +115,11 @@ class Insights:
             )
         self._aiops_api = aiops_api.AiopsApi(self.aiops, peers)
         self.stop_notices = StopNotices(cluster.events, peers, cluster.publish_stop)
-        cluster.rpc_handlers[STOP_NOTICE_RPC] = self.stop_notices.answer
-        cluster.rpc_handlers[LEAVE_NOTICE_RPC] = self.stop_notices.answer_leave
+        cluster.serve(STOP_NOTICE, self.stop_notices.answer)
+        cluster.serve(LEAVE_NOTICE, self.stop_notices.answer_leave)
         cluster.call_before_leaving(self.stop_notices.announce_leave)
-        cluster.rpc_handlers[timeline_log.RPC] = self.timeline.answer
-        cluster.rpc_handlers[aiops_api.RPC] = self._aiops_api.answer
+        cluster.serve(timeline_log.EVENTS, self.timeline.answer)
+        cluster.serve(aiops_api.AIOPS, self._aiops_api.answer)
 
     def controllers(self) -> dict[str, Controller]:
         """Return the loops of the enabled components."""

@@ -4,22 +4,24 @@ Temporary limits, invites, certificates and forwarded commands all need clocks t
 judges only its own clock: it is wrong if most of the members that it asks have another time.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from statistics import median
 from typing import Annotated, NamedTuple
 
 import msgspec
 import trio
 
+from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.beat import next_snapshot
 from esnode.base.clock import unix_seconds
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.codecs import NOTHING, as_json
 from esnode.federation.fanout import ask_peers
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 
-CLOCK_RPC = "clock/1"
 OFFSET_SECONDS_MAX = 5.0
 """Caps settle this long before a scheduled limit starts."""
 _PEERS_MAX = 5
@@ -28,6 +30,7 @@ _AGREEING_SECONDS = 300.0
 _DISAGREEING_SECONDS = 30.0
 """The pauses between comparisons. A step of the local clock ends a pause."""
 _UnixSeconds = Annotated[float, msgspec.Meta(ge=0, le=2**37)]
+CLOCK: Call[None, float] = Call("clock/1", NOTHING, as_json(_UnixSeconds))
 
 
 class Offset(NamedTuple):
@@ -93,9 +96,9 @@ class ClockCheck:
         if self._offset:
             yield Condition.of(ConditionKind.CLOCK_OFFSET, f"The node's clock is {self._offset}")
 
-    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    def answer(self, peer: NodeIdentity, request: None) -> float:
         """Tell a peer the time."""
-        return [msgspec.json.encode(unix_seconds())]
+        return unix_seconds()
 
     async def _compare(self) -> bool:
         """Update the offset, and return whether a peer has confirmed the local time."""
@@ -131,12 +134,12 @@ class ClockCheck:
         """Return the offsets, and how many of the peers are new enough to answer."""
         began = trio.current_time()
 
-        def decode(reply: bytes) -> tuple[float, float]:
+        async def measure(node: NodeId) -> tuple[float, float]:
+            theirs = await CLOCK.ask(self._peers, node, None)
             error_seconds = (trio.current_time() - began) / 2
-            theirs: float = msgspec.json.decode(reply, type=_UnixSeconds)
             return unix_seconds() - error_seconds - theirs, error_seconds
 
-        replies = await ask_peers(self._peers, peers, CLOCK_RPC, b"", decode)
+        replies = await ask_peers(peers, measure)
         offsets = []
         asked_count = 0
         for peer in peers:

@@ -1,15 +1,11 @@
 """Sends one read-only request to many peers, with deadlines."""
 
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
-import msgspec
 import trio
 
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.transport.stream_frames import BODY_BYTES_MAX
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 
 T = TypeVar("T")
@@ -22,21 +18,17 @@ UNSUPPORTED = "needs an upgrade"
 """The error for a peer that is up and does not serve the request."""
 TIMED_OUT = "timed out"
 """The failure's code for a peer that is up and has not answered in time."""
-_DECODE_ERRORS = (Malformed, msgspec.DecodeError, ValueError, ArithmeticError, RecursionError)
 
 
 async def ask_peers(
-    cluster: MigrationPeers,
     peers: Sequence[PeerNode],
-    kind: str,
-    body: bytes,
-    decode: Callable[[bytes], T],
+    ask: Callable[[NodeId], Awaitable[T]],
     *,
     node_seconds: float = NODE_SECONDS,
     all_seconds: float = ALL_SECONDS,
     concurrency: int = CONCURRENT_REQUESTS_MAX,
 ) -> dict[NodeId, T | PeerRequestFailed]:
-    """Return each peer's decoded reply or failure, in order. Peers that are down are not asked."""
+    """Return each peer's reply or failure, in order. Peers that are down are not asked."""
     not_asked = PeerRequestFailed("not queried before the timeout", code=TIMED_OUT)
     down = PeerRequestFailed("the node is down or has left", code="down")
     timed_out = PeerRequestFailed(
@@ -54,12 +46,9 @@ async def ask_peers(
             results[node] = timed_out
             with trio.move_on_after(node_seconds):
                 try:
-                    results[node] = decode(await cluster.ask(node, kind, body))
+                    results[node] = await ask(node)
                 except PeerRequestFailed as failure:
                     results[node] = failure
-                except _DECODE_ERRORS as error:
-                    message = f"invalid response: {error}"
-                    results[node] = PeerRequestFailed(message, code="invalid reply")
 
     with trio.move_on_after(all_seconds):
         async with trio.open_nursery() as nursery:
@@ -68,22 +57,12 @@ async def ask_peers(
     return results
 
 
-async def ask_all(
+def replies_and_errors(
     cluster: MigrationPeers,
     peers: Sequence[PeerNode],
-    kind: str,
-    body: bytes,
-    reply_type: type[T],
-    *,
-    concurrency: int = CONCURRENT_REQUESTS_MAX,
+    results: Mapping[NodeId, T | PeerRequestFailed],
 ) -> tuple[list[tuple[PeerNode, T]], dict[str, str]]:
-    """Return the decoded JSON replies, and the reason for each missing reply by node name.
-
-    Replaced nodes are skipped: the name belongs to another machine now.
-    """
-    peers = [peer for peer in peers if not peer.is_replaced]
-    decode: Callable[[bytes], T] = partial(msgspec.json.decode, type=reply_type)
-    results = await ask_peers(cluster, peers, kind, body, decode, concurrency=concurrency)
+    """Divide the result of `ask_peers` into the replies, and the reasons by node name."""
     replies = []
     errors = {}
     namesakes = by_name(peers)
@@ -112,9 +91,3 @@ def unique_name(cluster: MigrationPeers, peer: PeerNode, peers: Sequence[PeerNod
         for other in (cluster.own(), *peers)
     )
     return f"{name} ({peer.node_id.short})" if is_shared else name
-
-
-def json_parts(reply: object) -> list[bytes]:
-    """Encode a reply as JSON, split into stream frames."""
-    data = msgspec.json.encode(reply)
-    return [data[start : start + BODY_BYTES_MAX] for start in range(0, len(data), BODY_BYTES_MAX)]

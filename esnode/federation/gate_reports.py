@@ -7,7 +7,6 @@ The peers use these reports to say why the node is silent.
 """
 
 import contextlib
-from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,26 +16,28 @@ from cluster.base.durable import StorageError
 from cluster.base.errors import PeerFault
 from cluster.base.files import CredentialsError, node_folder
 from cluster.base.ids import NodeId
+from cluster.base.rows import printable
 from cluster.gossip.messages import Address
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.credentials import load_node
-from cluster.migration.messages import printable
 from cluster.transport import tls
 from cluster.transport.connection import StreamFailed
 from cluster.transport.stream_frames import Hello
 from esnode import __version__
 from esnode.base.beat import next_snapshot
 from esnode.base.thread_pools import thread_pool
+from esnode.federation.calls import Call
+from esnode.federation.codecs import NOTHING, as_text
 from esnode.federation.service import ClusterService
 from esnode.power.node.controller import PowerController
 
 if TYPE_CHECKING:
     from cluster.transport.stream import StreamClient
 
-_RPC = "power-gate"
-"""The body is the reason why the caller's gate is closed, or empty if it is open."""
 _INTERVAL_SECONDS = 2.0
 _REASON_BYTES_MAX = 400
+POWER_GATE = Call("power-gate", as_text(_REASON_BYTES_MAX), NOTHING)
+"""The request is the reason why the caller's gate is closed, or empty if it is open."""
 
 
 class GateReporter:
@@ -46,7 +47,7 @@ class GateReporter:
         self._cluster = cluster
         self._power = power
         self._bind_host = bind_host
-        cluster.rpc_handlers[_RPC] = self._answer
+        cluster.serve(POWER_GATE, self._answer)
 
     async def run(self) -> None:
         """Report periodically while a budget may apply and gossip is down, until cancelled."""
@@ -71,22 +72,22 @@ class GateReporter:
                 )
                 continue
             client, addresses = rack
-            body = gate.reason.encode(errors="replace")[:_REASON_BYTES_MAX]
             async with trio.open_nursery() as nursery:
                 for address in addresses:
-                    nursery.start_soon(_send, client, address, body)
+                    nursery.start_soon(_send, client, address, gate.reason)
 
-    async def _answer(self, caller: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    def _answer(self, caller: NodeIdentity, reason: str) -> None:
         host = self._cluster.host
         if host is not None and caller.rack == host.keys.identity.rack:
-            reason = printable(body[:_REASON_BYTES_MAX].decode(errors="replace"))
-            self._power.rack_state.record_gate(caller.node_id, caller.name, reason)
-        return ()
+            self._power.rack_state.record_gate(caller.node_id, caller.name, printable(reason))
 
 
-async def _send(client: "StreamClient", address: Address, body: bytes) -> None:
-    with contextlib.suppress(StreamFailed):  # the peer is down, or older than this request
-        await client.ask(address, _RPC, body)
+async def _send(client: "StreamClient", address: Address, reason: str) -> None:
+    async def send(address: Address, kind: str, body: bytes) -> tuple[bytes, ...]:
+        return (await client.ask(address, kind, body)).parts
+
+    with contextlib.suppress(StreamFailed):  # the peer is down
+        await POWER_GATE.ask_at(send, address, reason)
 
 
 def _load_rack(state_folder: Path, bind_host: str) -> "tuple[StreamClient, list[Address]] | None":

@@ -4,6 +4,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import TYPE_CHECKING
 
 import trio
@@ -12,9 +13,11 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, RackId
 from cluster.base.members import MemberState
 from cluster.node.member_state import state_of
-from cluster.status.report import RACK, NodeReport, decode_report
+from cluster.status.report import NodeReport, decode_report
 from cluster.status.wire import decode_node_state
 from cluster.transport.connection import StreamFailed
+from esnode.federation.calls import Call
+from esnode.federation.reports import RACK_REPORTS
 from esnode.federation.status.document import ReportedNodeState
 
 if TYPE_CHECKING:
@@ -109,7 +112,7 @@ class RackReader:
                     # Mark it silent first: a timeout leaves this block without a result.
                     previously_silent = rack.silent
                     rack.silent = member.node_id
-                    reports = await request_reports(host, member, RACK, len(members) + 1)
+                    reports = await request_reports(host, member, RACK_REPORTS, len(members) + 1)
                     if reports is not None:
                         rack.reports = reports
                         rack.answered_seconds = host.now
@@ -147,17 +150,17 @@ def _states(
 
 
 async def request_reports(
-    host: "ClusterHost", member: "MemberView", kind: str, members_count: int
+    host: "ClusterHost", member: "MemberView", call: Call[None, Iterable[bytes]], members_count: int
 ) -> tuple[NodeReport, ...] | None:
     """Return a member's valid reports; None if the request fails."""
     if member.address is None:
         return None
     try:
-        parts = await host.ask(member.address, kind)
+        parts = await call.ask_at(host.ask, member.address, None)
     except StreamFailed:
         return None
     reports = []
-    for part in parts[: REPORTS_PER_MEMBER * members_count]:
+    for part in islice(parts, REPORTS_PER_MEMBER * members_count):
         try:
             reports.append(decode_report(part))
         except Malformed:

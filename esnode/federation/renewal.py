@@ -7,20 +7,19 @@ roles. Nodes request renewal automatically before their certificate expires.
 import os
 import random
 import secrets
-from collections.abc import Iterable
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Annotated, NamedTuple, Protocol
 
 import structlog
 import trio
 
-from cluster.base.codec import decode_document, encode_document
-from cluster.base.errors import Malformed, PeerFault
+from cluster.base.errors import PeerFault
+from cluster.base.fields import read_bytes
 from cluster.base.files import ISSUER_KEY, CredentialsError
+from cluster.base.rows import Form, Row
 from cluster.gossip.messages import Address
-from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.credentials import load_issuer, save_issuer, save_renewal
 from cluster.identity.enrolment import IssuerKeys, NodeKeys, adopt, open_invite, renew_by_issuer
@@ -34,14 +33,14 @@ from esnode.base.clock import unix_seconds
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.times import utc_text
 from esnode.federation.admission import Membership, wait_for_admission
+from esnode.federation.calls import Call
+from esnode.federation.codecs import NOTHING, as_row
 
 if TYPE_CHECKING:
     from cluster.node.host import ClusterHost
 
 log = structlog.get_logger("esnode.cluster")
 
-RENEWAL = "renewal"
-"""RPC kind of a certificate renewal request."""
 RENEW_BEFORE_SECONDS = 60 * 86_400
 """Renewal starts this long before expiry; the expiry warning starts at half of it."""
 CHECK_INTERVAL_SECONDS = 3600.0
@@ -63,6 +62,16 @@ class RenewableMembership(Membership, Protocol):
     def running(self) -> "ClusterHost":
         """Return the running host; raise if there is none."""
         ...
+
+
+class RenewedChain(NamedTuple):
+    """A member's new certificate, and that of its issuer."""
+
+    node_der: Annotated[bytes, Form(read_bytes)]
+    issuer_der: Annotated[bytes, Form(read_bytes)]
+
+
+RENEWAL = Call("renewal", NOTHING, as_row(Row(RenewedChain)))
 
 
 def is_due(identity: NodeIdentity, now_unix_seconds: float) -> bool:
@@ -172,10 +181,11 @@ class CertificateRenewer:
         for name, address in (*self._candidate_issuers(host), *own):
             try:
                 if address is None:
-                    parts = tuple(await self.answer(host.keys.identity, b""))
+                    chain = await self.answer(host.keys.identity, None)
                 else:
-                    parts = await host.ask(address, RENEWAL)
-                adopted = adopt(host.keys, _read_chain(parts))
+                    chain = await RENEWAL.ask_at(host.ask, address, None)
+                certificates = read_certificate(chain.node_der), read_certificate(chain.issuer_der)
+                adopted = adopt(host.keys, certificates)
                 _check_in_force(adopted.identity, unix_seconds())
                 if adopted.identity.rights.serial in self._refused:
                     continue
@@ -203,7 +213,7 @@ class CertificateRenewer:
             self._refused[adopted.identity.rights.serial] = None
             raise
 
-    async def answer(self, requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def answer(self, requester: NodeIdentity, request: None) -> RenewedChain:
         """Issue a new certificate to the requesting member.
 
         Raises:
@@ -226,7 +236,7 @@ class CertificateRenewer:
             log.warning("issuer_unusable", detail=str(error))
             raise PeerFault("the issuer credentials are unusable") from None
         log.info("member_renewed", member=requester.name, rack=requester.rack)
-        return (encode_document((certificate.der, issuer.certificate.der)),)
+        return RenewedChain(certificate.der, issuer.certificate.der)
 
     async def install(self, text: str) -> IssuerKeys:
         """Install delegated issuer credentials created by an operator.
@@ -285,11 +295,3 @@ def _check_in_force(identity: NodeIdentity, now_unix_seconds: float) -> None:
             f"the new certificate is not valid at this machine's time, {utc_text(now_unix_seconds)}"
             "; check both clocks"
         )
-
-
-def _read_chain(parts: tuple[bytes, ...]) -> tuple[ParsedCertificate, ParsedCertificate]:
-    match decode_document(b"".join(parts)):
-        case (bytes() as node_der, bytes() as issuer_der):
-            return read_certificate(node_der), read_certificate(issuer_der)
-        case _:
-            raise Malformed("the response contains no certificate")

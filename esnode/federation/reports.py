@@ -21,12 +21,19 @@ from cluster.status.wire import encode_node_state
 from cluster.transport.addresses import is_ip
 from cluster.transport.resolver import is_loopback
 from esnode.federation.all_clear import all_clear_of
+from esnode.federation.calls import Call
+from esnode.federation.codecs import FRAMES, NOTHING
 from esnode.federation.status.warnings import KEY_CONTESTED
 from esnode.model.documents.power import DomainStatus
 
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView
     from cluster.node.host import ClusterHost
+
+RACK_REPORTS = Call("rack", NOTHING, FRAMES)
+"""Reports on the responder's rack, one in each frame."""
+VIEW_REPORTS = Call("view", NOTHING, FRAMES)
+"""Every member's status, without node states."""
 
 
 def own_summary(

@@ -11,8 +11,9 @@ import secrets
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import structlog
 import trio
@@ -21,6 +22,7 @@ from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.files import CredentialsError, node_folder
 from cluster.base.ids import NodeId, OperatorId, parse_node_name
+from cluster.base.rows import printable
 from cluster.base.structs import replace
 from cluster.gossip.effects import Rejected
 from cluster.identity.chains import NodeIdentity
@@ -28,12 +30,10 @@ from cluster.identity.credentials import load_node
 from cluster.identity.enrolment import NodeKeys, OpenedInvite, open_invite
 from cluster.identity.operator_records import read_signed_record
 from cluster.identity.tokens import parse_token
-from cluster.migration.messages import printable
 from cluster.node import lifecycle
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
 from cluster.status.conditions import ConditionKind
 from cluster.status.model import NodeState, RackBudgetSummary
-from cluster.status.report import RACK, VIEW
 from cluster.status.summary_pace import CHECK_SECONDS, SummaryPace, is_paced
 from cluster.status.wire import encode_node_state, encode_rack_state
 from cluster.transport.binding import BindError, open_same_sockets
@@ -42,11 +42,18 @@ from esnode.base.inputs.names import fold_name
 from esnode.config import Config
 from esnode.config.seeds import check_seeds
 from esnode.federation.admission import wait_for_admission
+from esnode.federation.calls import Call
 from esnode.federation.events import ClusterEvents
 from esnode.federation.member_versions import MemberVersions
 from esnode.federation.operator_text import record_line
 from esnode.federation.renewal import RENEWAL, CertificateRenewer
-from esnode.federation.reports import own_summary, rack_reports, view_reports
+from esnode.federation.reports import (
+    RACK_REPORTS,
+    VIEW_REPORTS,
+    own_summary,
+    rack_reports,
+    view_reports,
+)
 from esnode.model.documents.verdict import RackVerdict
 from esnode.power.node.controller import PowerController
 from esnode.power.node.view import (
@@ -62,6 +69,8 @@ if TYPE_CHECKING:
     from cluster.membership.peer import Effect
     from cluster.node.host import ClusterHost, MemberRpcHandler
 
+_Request = TypeVar("_Request")
+_Reply = TypeVar("_Reply")
 log = structlog.get_logger("esnode.cluster")
 
 UNAVAILABLE = "cluster-unavailable"
@@ -150,6 +159,9 @@ class ClusterService:
         """Counts of rejected gossip messages, by reason."""
         self.counts: dict[str, int] = {}
         """Event counts by kind: `suspect`, `failed`, `refuted` ..."""
+        self.serve(RACK_REPORTS, self.answer_rack)
+        self.serve(VIEW_REPORTS, self.answer_view)
+        self.serve(RENEWAL, self.renewer.answer)
 
     async def run(self) -> None:
         """Participate in the cluster whenever a node identity exists, until cancelled."""
@@ -253,14 +265,8 @@ class ClusterService:
             unix_clock=unix_seconds,
             rng=random.Random(secrets.randbits(64)),
             on_effect=self._handle_effect,
-            rpc_handlers={
-                kind: guarded(answer) for kind, answer in self._all_rpc_handlers().items()
-            },
+            rpc_handlers=self._rpc_handlers,
         )
-
-    def _all_rpc_handlers(self) -> "dict[str, MemberRpcHandler]":
-        built_in = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewer.answer}
-        return built_in | self.rpc_handlers
 
     def _on_host_started(self, host: "ClusterHost") -> None:
         self.host = host
@@ -346,14 +352,13 @@ class ClusterService:
                 self._names.setdefault(released_id, name)
         return self._names.get(node_id, node_id.short)
 
-    @property
-    def rpc_handlers(self) -> "dict[str, MemberRpcHandler]":
-        """Additional RPC handlers by kind. Register them before `run`."""
-        return self._rpc_handlers
-
-    @rpc_handlers.setter
-    def rpc_handlers(self, value: "dict[str, MemberRpcHandler]") -> None:
-        self._rpc_handlers = value
+    def serve(
+        self,
+        call: Call[_Request, _Reply],
+        handler: Callable[[NodeIdentity, _Request], _Reply | Awaitable[_Reply]],
+    ) -> None:
+        """Register the handler of a peer RPC, before `run`."""
+        self._rpc_handlers[call.kind] = guarded(partial(call.answer, handler))
 
     @property
     def bind_host(self) -> str:
@@ -419,7 +424,7 @@ class ClusterService:
         """The verdict on this node's rack, as in `/v1/power`; None if it knows no budget."""
         return None if self._power is None else rack_verdict_of(self._power)
 
-    async def answer_rack(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def answer_rack(self, asker: NodeIdentity, request: None) -> Iterable[bytes]:
         """Handle a request for the state of this rack's nodes.
 
         Raises:
@@ -427,7 +432,7 @@ class ClusterService:
         """
         return rack_reports(self._host_for_rpc(), self.own_state)
 
-    async def answer_view(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def answer_view(self, asker: NodeIdentity, request: None) -> Iterable[bytes]:
         """Handle a request for this node's membership view.
 
         Raises:

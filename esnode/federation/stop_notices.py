@@ -3,18 +3,21 @@
 A node that leaves its cluster names the user who asked for that. Its own timeline leaves with it.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
+from cluster.base.rows import printable
 from cluster.identity.chains import NodeIdentity
-from cluster.migration.messages import printable
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.codecs import NOTHING, as_constant, as_text
 from esnode.federation.events import ClusterEvents
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
+from esnode.federation.peers import PeerNode
 
-STOP_NOTICE_RPC = "agent-stopping/1"
-LEAVE_NOTICE_RPC = "node-leaving/1"
-"""The request is the name of the user."""
 _USER_BYTES_MAX = 256
+STOP_NOTICE = Call("agent-stopping/1", NOTHING, as_constant(b"ok"))
+LEAVE_NOTICE = Call("node-leaving/1", as_text(_USER_BYTES_MAX), as_constant(b"ok"))
+"""The request is the name of the user."""
 _SECONDS_MAX = 0.5
 
 
@@ -35,29 +38,25 @@ class StopNotices:
         """Notify a few peers, rack first. The merged timeline applies their record to all nodes."""
         if self._peers.own() is not None and self._publish_stop is not None:
             self._publish_stop()
-        await self._notify_nearest(STOP_NOTICE_RPC, b"")
+        await STOP_NOTICE.ask_each(self._peers, self._nearest(), None, all_seconds=_SECONDS_MAX)
 
     async def announce_leave(self, user: str) -> None:
         """Tell the nearest peers which user made this node leave."""
-        await self._notify_nearest(LEAVE_NOTICE_RPC, user.encode(errors="replace"))
+        await LEAVE_NOTICE.ask_each(self._peers, self._nearest(), user, all_seconds=_SECONDS_MAX)
 
-    async def answer_leave(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    def answer(self, peer: NodeIdentity, request: None) -> None:
+        """Record the calling node's stop."""
+        self._events.record_stop(peer.node_id, peer.name)
+
+    def answer_leave(self, peer: NodeIdentity, user: str) -> None:
         """Record in the timeline who made a peer leave."""
-        user = printable(request[:_USER_BYTES_MAX].decode(errors="replace"))
-        reason = f"requested by {user}"
+        reason = f"requested by {printable(user)}"
         self._events.add(
             "member", peer.name, subject_id=peer.node_id, after="leaving", reason=reason
         )
-        return [b"ok"]
 
-    async def _notify_nearest(self, kind: str, request: bytes) -> None:
+    def _nearest(self) -> list[PeerNode]:
         if (own := self._peers.own()) is None:
-            return
+            return []
         live = [peer for peer in self._peers.members() if peer.is_live]
-        nearest = sorted(live, key=lambda peer: peer.rack != own.rack)[:CONCURRENT_REQUESTS_MAX]
-        await ask_peers(self._peers, nearest, kind, request, bytes, all_seconds=_SECONDS_MAX)
-
-    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
-        """Record the calling node's stop."""
-        self._events.record_stop(peer.node_id, peer.name)
-        return [b"ok"]
+        return sorted(live, key=lambda peer: peer.rack != own.rack)[:CONCURRENT_REQUESTS_MAX]

@@ -33,7 +33,6 @@ from cluster.power.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.power.ledger.nesting import contained_racks, fixed_racks
 from cluster.power.units import PowerDomainId
 from cluster.status.model import NodeState, RackState
-from cluster.status.report import VIEW
 from cluster.status.summary_pace import is_paced
 from cluster.status.wire import decode_rack_state
 from esnode.base.clock import unix_seconds
@@ -47,7 +46,7 @@ from esnode.federation.rack_reader import (
     RackReader,
     request_reports,
 )
-from esnode.federation.reports import address_line, admission_line
+from esnode.federation.reports import VIEW_REPORTS, address_line, admission_line
 from esnode.federation.service import ClusterService
 from esnode.federation.status.document import (
     ClusterSnapshot,
@@ -346,7 +345,7 @@ class ClusterView:
         async def ask_one(member: "MemberView") -> None:
             reports = None
             with trio.move_on_after(VIEW_SECONDS):
-                reports = await request_reports(host, member, VIEW, len(statuses))
+                reports = await request_reports(host, member, VIEW_REPORTS, len(statuses))
             by_node = {report.node_id: report for report in reports or ()}
             digest = by_node[member.node_id].view_digest if member.node_id in by_node else None
             peer_statuses = {node_id: report.status for node_id, report in by_node.items()}

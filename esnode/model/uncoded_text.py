@@ -131,34 +131,6 @@ def start_error(text: str) -> str:
     return error or phrase
 
 
-# Matches `needs 2 GPUs, and 0 of 8 are free: 6 are allocated to X, 2 are allocated to Y`.
-_ALL_ALLOCATED = re.compile(
-    r"needs \d+ GPUs?, and 0 of (\d+) are free: \d+ (?:is|are) allocated to [^;,]+"
-    r"(?:, \d+ (?:is|are) allocated to [^;,]+)*"
-)
-
-
-# Matches the same text with any number of free GPUs.
-_REST_ALLOCATED = re.compile(
-    r"needs \d+ GPUs?, and \d+ of \d+ (?:is|are) free: \d+ (?:is|are) allocated to [^;,]+"
-    r"(?:, \d+ (?:is|are) allocated to [^;,]+)*"
-)
-
-
-def is_busy_refusal(refusal: str) -> bool:
-    """Return whether a node refuses a job only because other jobs hold too many of its GPUs."""
-    return _REST_ALLOCATED.fullmatch(refusal) is not None
-
-
-def allocated_gpu_count(refusal: str) -> int | None:
-    """Return a node's number of GPUs, if it refuses a job only because all are allocated.
-
-    Agents of every version send a refusal to their peers as text.
-    """
-    found = _ALL_ALLOCATED.fullmatch(refusal)
-    return int(found[1]) if found else None
-
-
 BACKUP_PENDING = "no peer has confirmed the backup yet"
 
 

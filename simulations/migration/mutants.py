@@ -7,7 +7,7 @@ from cluster.base.structs import replace
 from cluster.migration.commands import Reclaim
 from cluster.migration.destination import InboundResponse
 from cluster.migration.effects import MigrationStep, OutboundRecordKind, WritePersisted
-from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
 from esnode.jobs.migration.ownership import end_record
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.records import HandedOver

@@ -10,12 +10,8 @@ from cluster.base.ids import NodeId
 from cluster.migration.commands import Reclaim
 from esnode.jobs.cluster.recovery.backup_store import sent_backup
 from esnode.jobs.cluster.recovery.backups import JobBackup, backup_of, merged, recovery_records
-from esnode.jobs.cluster.recovery.reclaim import (
-    PeerJobRecord,
-    has_superseded,
-    may_take,
-    must_give_up,
-)
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
+from esnode.jobs.cluster.recovery.reclaim import has_superseded, may_take, must_give_up
 from esnode.jobs.cluster.recovery.recovery import HeldBackup, JobRecovery, plan_recovery
 from esnode.jobs.migration.job_wire import encode_job
 from esnode.jobs.model.ids import JobId

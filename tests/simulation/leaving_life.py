@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
 from esnode.jobs.cluster.evacuation.evictions import BackendLoad
-from esnode.jobs.cluster.evacuation.room import ROOM_RPC
+from esnode.jobs.cluster.evacuation.room import ROOM
 from simulations.life import operations
 from simulations.life.cluster import Cluster
 from simulations.life.hardware import CHECKPOINT_FOLDER
@@ -207,7 +207,7 @@ def shared_job_leaves(folder):
 def queued_jobs_stay_beside_older_agents(folder):
     cluster = BusyCluster(folder, THREE_NODES, queue_on="n1")
     for name in ("n2", "n3"):
-        del cluster.life.servers[name].agent._components.cluster.rpc_handlers[ROOM_RPC]
+        del cluster.life.servers[name].agent._components.cluster._rpc_handlers[ROOM.kind]
     cluster.sign("cluster drain n1 --wait 30s")
     cluster.finish("n3-0")
 

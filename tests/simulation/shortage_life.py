@@ -100,7 +100,7 @@ def freed_watts(racks):
 
 def older_destination(racks):
     racks.start(3500, 3500)
-    power_gain.ARRIVAL_RPC = "unknown"  # to the destination, which has registered its handlers
+    power_gain.ARRIVAL.kind = "unknown"  # to the destination, which has registered its handlers
     racks.move_one_job([3, 1])
     assert "in the rack of n2" not in racks.reason()
 

@@ -5,11 +5,12 @@ from typing import NamedTuple
 import msgspec
 import trio
 
+from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.status.conditions import ConditionDocument
 from esnode.agent.api.peer_reads import READ
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import ask_peers
+from esnode.federation.codecs import as_json
 from esnode.jobs.cluster.queries.forwarding_wire import Reply
 from esnode.model.documents.cluster import ClusterStatus, MemberStatus
 from esnode.sdk.alerts import is_abridged
@@ -55,12 +56,12 @@ class ConditionDetails:
         }
         unread = abridged.keys() - details.keys()
         due = [peer for peer in self._peers.members() if peer.node_id in unread][:_NODES_MAX]
-        replies = await ask_peers(
-            self._peers, due, READ, b"/v1/control/rules", _decode, all_seconds=_READ_SECONDS
+        replies = await READ.ask_each(
+            self._peers, due, "/v1/control/rules", all_seconds=_READ_SECONDS
         )
         for node_id, reply in replies.items():
-            if isinstance(reply, _Rules):
-                details[node_id] = _Details(_gossiped(abridged[node_id]), now, reply.conditions)
+            if isinstance(reply, Reply) and (rules := _rules_of(reply)):
+                details[node_id] = _Details(_gossiped(abridged[node_id]), now, rules.conditions)
         self._details = details
 
         full = {abridged[node_id]["id"]: known.conditions for node_id, known in details.items()}
@@ -88,5 +89,8 @@ def _with_conditions(node: MemberStatus, full: list[ConditionDocument] | None) -
     return completed
 
 
-def _decode(data: bytes) -> _Rules:
-    return msgspec.json.decode(msgspec.json.decode(data, type=Reply).body, type=_Rules)
+def _rules_of(reply: Reply) -> _Rules | None:
+    try:
+        return as_json(_Rules).decode(reply.body)
+    except Malformed:
+        return None

@@ -33,14 +33,15 @@ from esnode.agent.alerts.tracker import (
 from esnode.base.clock import unix_seconds
 from esnode.base.inputs.errors import shortened_list
 from esnode.control.alerts.delivery import RESEND_SECONDS, Notification, Receiver
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
+from esnode.federation.codecs import as_json
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.views.text.alert_advice import full_advice
 
 log = structlog.get_logger("esnode.alerts")
 
-RPC = "alert-sender/1"
 ROUND_SECONDS = 5.0
 _FAR_ROUND_SECONDS = 30.0
 """For a node that is not next in line."""
@@ -60,6 +61,9 @@ class SenderState(msgspec.Struct, kw_only=True):
     follows_nobody: bool = False
     """The node sends, or stands by to. Its follower is next in line."""
     announced: Annotated[list[Announced], msgspec.Meta(max_length=ANNOUNCED_MAX + 1)] = []
+
+
+SENDER_STATE = Call("alert-sender/1", as_json(SenderState), as_json(SenderState))
 
 
 class AlertSender:
@@ -163,8 +167,7 @@ class AlertSender:
 
     async def _ask(self, peers: Sequence[PeerNode]) -> bool:
         """Follow the first of these peers that has the URL."""
-        request = msgspec.json.encode(self._state())
-        replies = await ask_peers(self._peers, peers, RPC, request, _decode)
+        replies = await SENDER_STATE.ask_each(self._peers, peers, self._state())
         for peer in peers:
             reply = replies[peer.node_id]
             if isinstance(reply, SenderState) and self._is_proof(reply.proof, peer.node_id):
@@ -231,7 +234,3 @@ class AlertSender:
             started_unix_seconds=alert.started_unix_seconds,
             ended_unix_seconds=unix_seconds() if change.is_resolved else None,
         )
-
-
-def _decode(data: bytes) -> SenderState:
-    return msgspec.json.decode(data, type=SenderState)

@@ -1,21 +1,18 @@
 """Connects the senders of all URLs to the agent."""
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 
-import msgspec
 import trio
 
-from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
 from cluster.status.conditions import ConditionDocument
 from esnode.agent.alerts.details import ConditionDetails
-from esnode.agent.alerts.sender import RPC, AlertSender, SenderState
+from esnode.agent.alerts.sender import SENDER_STATE, AlertSender, SenderState
 from esnode.agent.alerts.tracker import AlertKey, Observation, observe_cluster, observe_node
 from esnode.base.clock import unix_seconds
 from esnode.control.alerts.delivery import Receiver
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import json_parts
 from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
@@ -59,7 +56,7 @@ class ClusterAlerts:
             )
             for receiver in receivers
         ]
-        cluster.rpc_handlers[RPC] = self._answer
+        cluster.serve(SENDER_STATE, self._answer)
 
     async def run(self) -> None:
         """Deliver until cancelled. A slow receiver delays no other."""
@@ -114,10 +111,6 @@ class ClusterAlerts:
     def _cluster_name(self) -> str:
         return self._cluster.host.keys.authority.name if self._cluster.host else ""
 
-    async def _answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        try:
-            request = msgspec.json.decode(body, type=SenderState)
-        except (msgspec.DecodeError, ValueError) as error:
-            raise PeerFault(f"invalid alert state: {error}") from None
+    def _answer(self, peer: NodeIdentity, request: SenderState) -> SenderState:
         replies = (sender.answer(peer.node_id, request) for sender in self._senders)
-        return json_parts(next(filter(None, replies), SenderState()))
+        return next(filter(None, replies), SenderState())

@@ -1,21 +1,31 @@
 """The public route for incidents and failure risk, and the peer RPC behind it."""
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
+import msgspec
 import trio
 
 from cluster.identity.chains import NodeIdentity
 from esnode.agent.api.web import Request, Response, error_response
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import ask_all, json_parts
+from esnode.federation.codecs import NOTHING, Codec
 from esnode.model.documents.aiops import AiopsResults
 
 if TYPE_CHECKING:
+    from esnode.insights.aiops.reports import Report
     from esnode.insights.aiops.service import AiopsService
 
-RPC = "aiops"
 _OFF = "AIOps is off. Set enable_aiops = true and restart the agent."
+
+
+def _decode_report(data: bytes) -> "Report":
+    from esnode.insights.aiops.reports import Report  # a node without AIOps does not load it
+
+    return msgspec.json.decode(data, type=Report)
+
+
+AIOPS: "Call[None, Report]" = Call("aiops", NOTHING, Codec(msgspec.json.encode, _decode_report))
 
 
 class AiopsApi:
@@ -38,13 +48,12 @@ class AiopsApi:
         unreachable: dict[str, str] = {}
         if is_cluster:
             async with self._querying:
-                replies, unreachable = await ask_all(
-                    self._peers, self._peers.members(), RPC, b"", Report
-                )
+                replies, unreachable = await AIOPS.ask_all(self._peers, self._peers.members(), None)
             reports |= {peer.name: report for peer, report in replies}
         return describe_reports(reports, unreachable)
 
-    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    def answer(self, peer: NodeIdentity, request: None) -> "Report":
         """Serve a peer's query."""
-        service = self._service
-        return json_parts(service.report(is_summary=True) if service else {"warnings": [_OFF]})
+        if self._service is None:  # the reader gives the report's other keys their defaults
+            return cast("Report", {"warnings": [_OFF]})
+        return self._service.report(is_summary=True)

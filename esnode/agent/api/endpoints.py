@@ -157,7 +157,7 @@ class Endpoints:
             add_settings_view(app, self.settings, shows_file=False)
         self._add_scheduler_routes(app, with_controls=False)
         protect(app, Interface.TCP, self.recorder, self.cluster_service.wait_for_start)
-        self.cluster_service.rpc_handlers[READ] = partial(answer_read, app, recorder=self.recorder)
+        self.cluster_service.serve(READ, partial(answer_read, app, recorder=self.recorder))
         served = with_name_rules(with_metrics(self.snapshots, app), self.audience.on_port)
         return Server(served, certificate=certificate(config))
 

@@ -1,7 +1,6 @@
 """Control-socket routes that reach jobs on other nodes, and the peer RPCs behind them."""
 
 import json
-from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -68,7 +67,8 @@ def add_forwarding_routes(
 
     @app.serve(FORWARD_REQUEST)
     async def forward_request(request: Request) -> Response:
-        envelope, inner = unseal(json.dumps(await json_body(request)).encode())
+        envelope = FORWARD.request.decode(json.dumps(await json_body(request)).encode())
+        inner = unseal(envelope)
         uid = request_caller(request).uid
         destination = NodeId.parse(inner.to)
         envelope = msgspec.structs.replace(envelope, uid=uid, user=await name_of(uid))
@@ -121,11 +121,6 @@ def serve_peers(
         revoked = host.peer.roster.log.revocations.serials
         return verify_operator(envelope, request, host.keys.authority, revoked, unix_seconds())
 
-    async def search(peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
-        return [
-            msgspec.json.encode(matching(workloads.job_table, request.decode(errors="replace")))
-        ]
-
     async def record_refusal(peer: NodeIdentity, user: str, route: Route[Any] | None) -> None:
         if recorder is not None:
             await recorder.record_refusal(Origin(Interface.PEER, user, address=peer.name), route)
@@ -138,7 +133,8 @@ def serve_peers(
         execute=partial(_execute, app),
         record_refusal=record_refusal,
     )
-    cluster_service.rpc_handlers |= {FORWARD: requests.answer, LOCATE: search}
+    cluster_service.serve(FORWARD, requests.answer)
+    cluster_service.serve(LOCATE, lambda peer, text: matching(workloads.job_table, text))
     return requests
 
 

@@ -13,8 +13,9 @@ from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.base.clock import unix_seconds
 from esnode.base.inputs.errors import BadValue, shortened
 from esnode.base.inputs.names import fold_name
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import ask_all, json_parts
+from esnode.federation.codecs import as_json, as_text
 from esnode.insights.history import formats
 from esnode.insights.history.database import FILE_NAME, STORAGE_ERRORS
 from esnode.insights.history.minutes import highest
@@ -34,9 +35,7 @@ from esnode.model.routes.power import RACK_HISTORY
 
 _T = TypeVar("_T")
 
-SERIES_RPC = "minute-history/1"
-HIGHEST_RPC = "highest-draws/1"
-_WITH_NO_BUDGET = b"all"
+_WITH_NO_BUDGET = "all"
 """The request of an agent that knows the bound `NO_BUDGET`. Older ones would show it as 0 W."""
 _MINUTE_MS = 60_000
 _WEEK_SECONDS = RETENTION_DAYS * 86_400
@@ -53,6 +52,10 @@ class Options(msgspec.Struct):
     node: Annotated[str, msgspec.Meta(max_length=256)] = ""
     seconds: Annotated[int, msgspec.Meta(ge=1, le=_WEEK_SECONDS)] = 3600
     points: Annotated[int, msgspec.Meta(ge=1, le=500)] = 150
+
+
+SERIES = Call("minute-history/1", as_json(Options), as_json(HistoryDocument))
+HIGHEST_DRAWS = Call("highest-draws/1", as_text(), as_json(list[HighestDraw]))
 
 
 class MinuteHistoryApi:
@@ -78,16 +81,16 @@ class MinuteHistoryApi:
         app.serve(MINUTE_HISTORY)(self._get_series)
         app.serve(RACK_HISTORY)(self._get_rack)
 
-    async def answer_series(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    async def answer_series(self, peer: NodeIdentity, options: Options) -> HistoryDocument:
         """Serve a peer's query."""
-        return json_parts(await self._series(msgspec.json.decode(request, type=Options)))
+        return await self._series(options)
 
-    async def answer_highest(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    async def answer_highest(self, peer: NodeIdentity, request: str) -> list[HighestDraw]:
         """Serve the highest draws that this node has recorded."""
         records = await self._highest_draws()
         if request != _WITH_NO_BUDGET:
             records = [record for record in records if record["bound"] != NO_BUDGET]
-        return json_parts(records)
+        return records
 
     async def _get_series(self, request: Request) -> HistoryDocument | Response:
         options = parse_query(request, Options)
@@ -101,8 +104,7 @@ class MinuteHistoryApi:
         named = [peer for peer in self._peers.members() if peer.name == name]
         if not named:
             return error_response(f"There is no node named {shortened(name)!r}.", 404, "no-node")
-        body = msgspec.json.encode(options)
-        replies, errors = await ask_all(self._peers, named, SERIES_RPC, body, HistoryDocument)
+        replies, errors = await SERIES.ask_all(self._peers, named, options)
         if not replies:
             reason = next(iter(errors.values()), "it was replaced")
             message = f"The history of {name} is unavailable: {reason}"
@@ -120,9 +122,7 @@ class MinuteHistoryApi:
         live = [peer for peer in members if peer.is_live][:_RACK_NODES_MAX]
         # A node that is down is not asked, but is named as unreachable.
         down = [peer for peer in members if not (peer.is_live or peer.has_left)]
-        replies, errors = await ask_all(
-            self._peers, [*live, *down], HIGHEST_RPC, _WITH_NO_BUDGET, list[HighestDraw]
-        )
+        replies, errors = await HIGHEST_DRAWS.ask_all(self._peers, [*live, *down], _WITH_NO_BUDGET)
         records = {peer.name: reply for peer, reply in replies}
         if is_own:
             records[self._peers.own_name()] = await self._highest_draws()

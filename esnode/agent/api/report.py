@@ -1,18 +1,15 @@
 """The public route for the usage report, and the peer RPC behind it."""
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 
-from cluster.base.errors import PeerFault
 from cluster.identity.chains import NodeIdentity
 from esnode.agent.api.query_string import BadQuery, parse_query
 from esnode.agent.api.web import Request, Response
 from esnode.base.thread_pools import thread_pool
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import json_parts
 from esnode.insights.accounting.collector import ReportTooLarge, collect_report
 from esnode.insights.accounting.usage import UsagePage, UsageQuery
 
@@ -55,13 +52,9 @@ class ReportApi:
             )
         return Response(body, media_type="application/json")
 
-    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
-        """Serve one page to a peer, or raise `PeerFault`."""
-        try:
-            query = msgspec.json.decode(request, type=UsageQuery)
-        except (msgspec.DecodeError, ValueError) as error:
-            raise PeerFault(f"invalid usage query: {error}") from None
-        return json_parts(await self._page(query))
+    async def answer(self, peer: NodeIdentity, query: UsageQuery) -> UsagePage:
+        """Serve one page to a peer."""
+        return await self._page(query)
 
     async def _page(self, query: UsageQuery) -> UsagePage:
         return await self._recorder.page(query) if self._recorder else UsagePage(error=_OFF)

@@ -212,7 +212,7 @@ class Components:
         self.report_api = ReportApi(
             self.usage_recorder, ClusterPeers(self.cluster, self.state_folder)
         )
-        self.cluster.rpc_handlers[collector.RPC] = self.report_api.answer
+        self.cluster.serve(collector.USAGE, self.report_api.answer)
 
     def _make_scheduler(self, config: Config) -> "SchedulerService | None":
         if config.scheduler == "none":

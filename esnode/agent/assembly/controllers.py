@@ -24,7 +24,7 @@ from esnode.agent.resources.monitor import ResourceMonitor
 from esnode.base.clock import unix_seconds
 from esnode.control.stats import count_control
 from esnode.control.status_conditions import gpu_names
-from esnode.federation.clock_check import CLOCK_RPC, ClockCheck
+from esnode.federation.clock_check import CLOCK, ClockCheck
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.stats import cluster_stats
 from esnode.jobs.cluster.stats import count_jobs
@@ -122,7 +122,7 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
         power.record_clock_offset,
         power.rack_state.limit_clock.record_lead,
     )
-    components.cluster.rpc_handlers[CLOCK_RPC] = clocks.answer
+    components.cluster.serve(CLOCK, clocks.answer)
     reboots = RebootMonitor(components.state_folder, power.read_boot_id, unix_seconds)
     declines = DeclineMonitor(components.state_folder, power.read_boot_id)
     resources = ResourceMonitor(work, components.state_folder)

@@ -2,16 +2,13 @@
 
 import random
 import secrets
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cluster.base import system
-from cluster.base.errors import PeerFault
-from cluster.base.ids import WORK, NodeId
+from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.identity.chains import NodeIdentity
 from cluster.migration.destination import MigrationDestination
 from cluster.status.conditions import ConditionKind
 from esnode.base.clock import boottime_seconds, unix_seconds
@@ -24,52 +21,52 @@ from esnode.control.executor import ActionExecutor
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import ClusterService
 from esnode.jobs.cluster.evacuation import drain_plan, power_gain
-from esnode.jobs.cluster.evacuation.blocked import BLOCKED_JOBS_RPC, BlockedJobs
+from esnode.jobs.cluster.evacuation.blocked import BLOCKED_JOBS, BlockedJobs
 from esnode.jobs.cluster.evacuation.claims import GpuClaims
 from esnode.jobs.cluster.evacuation.evacuation import Evacuator
 from esnode.jobs.cluster.evacuation.handover import QueueHandover
 from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
-from esnode.jobs.cluster.evacuation.room import ROOM_RPC, RoomRequests
+from esnode.jobs.cluster.evacuation.room import ROOM, RoomRequests
 from esnode.jobs.cluster.queries.free_gpus import FreeGpus
-from esnode.jobs.cluster.queries.gpu_listing import GPU_LIST_RPC, GpuLister
-from esnode.jobs.cluster.queries.listing import LISTING, JobLister
+from esnode.jobs.cluster.queries.gpu_listing import GPU_LIST, GpuLister
+from esnode.jobs.cluster.queries.listing import JobLister
+from esnode.jobs.cluster.queries.listing_wire import LISTING
 from esnode.jobs.cluster.queries.locating import find_name
-from esnode.jobs.cluster.queue.checkpoint_users import CHECKPOINT_USER_RPC, CheckpointUsers
-from esnode.jobs.cluster.queue.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
-from esnode.jobs.cluster.queue.feasibility import FEASIBILITY_RPC, FeasibilityChecker
+from esnode.jobs.cluster.queue.checkpoint_users import CHECKPOINT_USER, CheckpointUsers
+from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
+from esnode.jobs.cluster.queue.feasibility import FEASIBILITY, FeasibilityChecker
 from esnode.jobs.cluster.queue.predecessor_watch import PredecessorWatch
-from esnode.jobs.cluster.queue.queue_exchange import QUEUE_RPC, QueueExchange
+from esnode.jobs.cluster.queue.queue_exchange import QUEUE, QueueExchange
 from esnode.jobs.cluster.queue.silent_jobs import SilentJobs
 from esnode.jobs.cluster.recovery.backup_sender import BackupSender
 from esnode.jobs.cluster.recovery.backup_store import BackupStore
-from esnode.jobs.cluster.recovery.backups import BACKUP_RPC, CLOSINGS_RPC
-from esnode.jobs.cluster.recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
-from esnode.jobs.cluster.recovery.recovery import BACKUPS_RPC, RecoveryPlanner
-from esnode.jobs.cluster.recovery.stranded import STRANDED_RPC, answer_stranded
+from esnode.jobs.cluster.recovery.backups import BACKUP, CLOSINGS
+from esnode.jobs.cluster.recovery.ownership_wire import OWNERSHIP
+from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
+from esnode.jobs.cluster.recovery.recovery import BACKUPS, RecoveryPlanner
+from esnode.jobs.cluster.recovery.stranded import STRANDED, answer_stranded
 from esnode.jobs.cluster.service import MigrationService, why_closed
 from esnode.jobs.cluster.side import InCluster
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.admission import JobAdmission, LocalAccounts
-from esnode.jobs.migration.checkpoint_receiver import CheckpointReceiver
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT, CheckpointReceiver
 from esnode.jobs.migration.checkpoint_sender import CheckpointSender
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
 from esnode.jobs.migration.checkpoints.fetch_state import RATE_BYTES_PER_SECOND_MIN, FetchSettings
-from esnode.jobs.migration.checkpoints.requests import CHECKPOINT_RPC, SECRET_BYTES
+from esnode.jobs.migration.checkpoints.requests import SECRET_BYTES
 from esnode.jobs.migration.checkpoints.server import CheckpointServer
 from esnode.jobs.migration.checkpoints.staging import StagingArea, StagingLimits
 from esnode.jobs.migration.inbound import InboundMigrations
-from esnode.jobs.migration.outbound import JOB
+from esnode.jobs.migration.machine_wire import CAPACITY
+from esnode.jobs.migration.outbound import MIGRATION
 from esnode.jobs.migration.outbound_manager import EXPIRED, OutboundManager
 from esnode.jobs.migration.ownership import JournalOwnership
-from esnode.jobs.migration.preflight import PREFLIGHT_RPC, PreflightServer
-from esnode.jobs.migration.replacement import READINESS_RPC, Replacer
+from esnode.jobs.migration.preflight import PREFLIGHT, PreflightServer
+from esnode.jobs.migration.replacement import READINESS, Replacer
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.placement.local_scheduler import LocalScheduler
 from esnode.power.node.controller import PowerController
 from esnode.power.node.job_moves import JobMoves
-
-if TYPE_CHECKING:
-    from cluster.node.host import MemberRpcHandler
 
 GIB = 1024**3
 
@@ -128,8 +125,8 @@ def make_migration_service(
         notify=emit_outbound,
     )
     checker = FeasibilityChecker(inbound.admission, peers, is_sending=config.jobs_to_peers)
-    cluster.rpc_handlers[FEASIBILITY_RPC] = checker.answer
-    cluster.rpc_handlers[PREFLIGHT_RPC] = PreflightServer(inbound.admission).answer
+    cluster.serve(FEASIBILITY, checker.answer)
+    cluster.serve(PREFLIGHT, PreflightServer(inbound.admission).answer)
     exchange = QueueExchange(
         work=work,
         scheduler=local_scheduler,
@@ -138,7 +135,7 @@ def make_migration_service(
         roster=peers.roster,
         silent_jobs=SilentJobs(held_jobs=recovery.held_jobs, clock=boottime_seconds),
     )
-    cluster.rpc_handlers[QUEUE_RPC] = exchange.answer
+    cluster.serve(QUEUE, exchange.answer)
     scheduler = ClusterScheduler(
         queue=local_scheduler.queue,
         wait_for_queue=exchange.wait_before_placing,
@@ -165,11 +162,9 @@ def make_migration_service(
         executor, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
     )
     forecasts = JobMoves(power)
-    cluster.rpc_handlers[power_gain.ARRIVAL_RPC] = partial(
-        power_gain.answer_peer, scheduler, forecasts
-    )
+    cluster.serve(power_gain.ARRIVAL, partial(power_gain.answer_peer, scheduler, forecasts))
     rooms = RoomRequests(admission=inbound.admission, peers=peers)
-    cluster.rpc_handlers[ROOM_RPC] = rooms.answer
+    cluster.serve(ROOM, rooms.answer)
     restarts = LocalRestarts(work, local_scheduler, authorizer)
     evacuator = Evacuator(
         forecasts=forecasts,
@@ -250,16 +245,23 @@ def make_migration_service(
     if config.jobs_to_peers:
         exchange.on_new_plan = scheduler.follow_plan
     checkpoint_users = CheckpointUsers(work, peers)
-    cluster.rpc_handlers[CHECKPOINT_USER_RPC] = checkpoint_users.answer
+    cluster.serve(CHECKPOINT_USER, checkpoint_users.answer)
     work.deps.cluster = local_scheduler.queue.cluster = InCluster(
         service=migration,
         checkpoint_users=checkpoint_users,
         find_excluded_gpus=partial(excluded_gpus, monitor),
     )
-    cluster.rpc_handlers |= _rpc_handlers(inbound, ownership, replacer, blocked_jobs, listing)
-    cluster.rpc_handlers |= {CHECKPOINT_RPC: checkpoint_server.answer, GPU_LIST_RPC: gpus.answer}
-    cluster.rpc_handlers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
-        scheduler, requester, body, migration.plan_scheduler_drain
+    cluster.serve(MIGRATION, inbound.answer_job)
+    cluster.serve(CAPACITY, inbound.answer_machine)
+    cluster.serve(OWNERSHIP, ownership.answer)
+    cluster.serve(READINESS, replacer.answer)
+    cluster.serve(BLOCKED_JOBS, blocked_jobs.answer)
+    cluster.serve(LISTING, listing.answer)
+    cluster.serve(CHECKPOINT, checkpoint_server.answer)
+    cluster.serve(GPU_LIST, gpus.answer)
+    cluster.serve(
+        drain_plan.DRAIN_PLAN,
+        lambda peer, request: drain_plan.answer_peer(scheduler, migration.plan_scheduler_drain),
     )
     return migration
 
@@ -281,23 +283,10 @@ def _backups(
     planner = RecoveryPlanner(store=store, admission=admission)
     sender = BackupSender(work=ownership.work, peers=peers)
 
-    async def back_up(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        if WORK not in requester.roles:
-            raise PeerFault("the node's certificate does not allow it to run jobs")
-        return [await store.answer(requester.node_id, body)]
-
-    async def close_backups(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        if WORK not in requester.roles:
-            raise PeerFault("the node's certificate does not allow it to run jobs")
-        return [await store.answer_closings(requester.node_id, body)]
-
-    async def list_stranded(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return answer_stranded(ownership, body)
-
-    cluster.rpc_handlers[BACKUP_RPC] = back_up
-    cluster.rpc_handlers[CLOSINGS_RPC] = close_backups
-    cluster.rpc_handlers[BACKUPS_RPC] = lambda requester, body: planner.answer(body)
-    cluster.rpc_handlers[STRANDED_RPC] = list_stranded
+    cluster.serve(BACKUP, store.answer)
+    cluster.serve(CLOSINGS, store.answer_closings)
+    cluster.serve(BACKUPS, planner.answer)
+    cluster.serve(STRANDED, partial(answer_stranded, ownership))
     return sender, planner
 
 
@@ -391,43 +380,6 @@ def _destination(
         admission=admission,
         progress_of=receiver.progress_of,
     )
-
-
-def _rpc_handlers(
-    inbound: InboundMigrations,
-    ownership: OwnershipMonitor,
-    replacer: Replacer,
-    blocked_jobs: BlockedJobs,
-    listing: JobLister,
-) -> "dict[str, MemberRpcHandler]":
-    """Return the peer RPC handlers by kind."""
-
-    async def job(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [await inbound.answer_job(requester.node_id, body)]
-
-    async def machine(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [await inbound.answer_machine(body)]
-
-    async def owner(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [ownership.answer(body)]
-
-    async def readiness(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [await replacer.answer(body)]
-
-    async def blocked(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [blocked_jobs.answer(body)]
-
-    async def job_list(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [listing.answer(body)]
-
-    return {
-        JOB: job,
-        CAPACITY_RPC: machine,
-        OWNERSHIP_RPC: owner,
-        READINESS_RPC: readiness,
-        BLOCKED_JOBS_RPC: blocked,
-        LISTING: job_list,
-    }
 
 
 def _name_of(uid: int) -> str | None:

@@ -83,7 +83,7 @@ def make_scheduler(
         migrations=partial(status.describe_migrations, service),
         plan_drain=partial(status.plan_drain, service),
     )
-    cluster.rpc_handlers[rack.RPC] = service.answer
+    cluster.serve(rack.SCHEDULER_NODE, service.answer)
     return service
 
 

@@ -17,9 +17,6 @@ if TYPE_CHECKING:
     from esnode.control.alerts.delivery import Receiver
     from esnode.control.schedulers.service import SchedulerService
 
-PLAN_RPC = "policy-plan/1"
-STATUS_RPC = "policy"
-
 
 class PolicyRefused(Exception):
     """A policy request was not carried out. The message says why."""

@@ -7,15 +7,10 @@ profile of its own, or still runs one that the cluster has deleted.
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-import msgspec
-
 from cluster.base.members import MemberState
-from cluster.base.structs import dataclass
-from esnode.base.decoding import convert, parse_object
-from esnode.control.policy.dependencies import STATUS_RPC
+from esnode.control.policy.calls import POLICY_STATUS, NodeSummary, ProfileSummary
 from esnode.control.policy.engine import PolicyEngine
 from esnode.control.policy.store import Revision, Source
-from esnode.federation.fanout import ask_peers
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.model.documents.policies import DriftState, NodeDrift, PolicyDrift
 from esnode.model.routes.control import CLUSTER_POLICIES
@@ -24,27 +19,7 @@ CONCURRENT_REQUESTS = 32
 TIMEOUT_SECONDS = 20.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProfileSummary:
-    """A profile in force on a node."""
-
-    source: str
-    revision: int
-    digest: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeSummary:
-    """A node's response. Unknown fields are ignored."""
-
-    format_version: int = 1
-    mode: str
-    profiles: dict[str, ProfileSummary]
-    firing: dict[str, int] | None = None
-    """GPU counts by PROFILE/POLICY; None if unknown."""
-
-
-async def encode_summary(engine: PolicyEngine) -> bytes:
+async def own_summary(engine: PolicyEngine) -> NodeSummary:
     """Return this node's response to a peer."""
     await engine.refresh()
     profiles = {
@@ -56,13 +31,12 @@ async def encode_summary(engine: PolicyEngine) -> bytes:
         for binding in engine.enforcer.table.bindings.values()
         if binding.trigger.is_active
     )
-    summary = NodeSummary(mode=engine.mode, profiles=profiles, firing=dict(firing))
-    return msgspec.json.encode(summary)
+    return NodeSummary(mode=engine.mode, profiles=profiles, firing=dict(firing))
 
 
 async def drift_document(engine: PolicyEngine) -> PolicyDrift:
     """Query every member, unless the cluster never had a profile."""
-    own = await encode_summary(engine)
+    own = await own_summary(engine)
     host = engine.deps.cluster.host
     desired = engine.store.latest(Source.CLUSTER)
     rows: dict[str, DriftState] = {}
@@ -74,19 +48,21 @@ async def drift_document(engine: PolicyEngine) -> PolicyDrift:
             for member in host.view().gossip.members
             if member.status is not MemberState.LEFT
         ]
-        results = await ask_peers(
+        results = await POLICY_STATUS.ask_each(
             engine.deps.migration.peers,
             peers,
-            STATUS_RPC,
-            b"",
-            lambda reply: _compare(reply, desired),
+            None,
             node_seconds=TIMEOUT_SECONDS,
             all_seconds=TIMEOUT_SECONDS,
             concurrency=CONCURRENT_REQUESTS,
         )
         for peer in sorted(peers, key=lambda peer: peer.is_live):  # a live node's name wins
             result = results[peer.node_id]
-            rows[peer.name] = _failed(result) if isinstance(result, PeerRequestFailed) else result
+            rows[peer.name] = (
+                _failed(result)
+                if isinstance(result, PeerRequestFailed)
+                else _compare(result, desired)
+            )
         rows[host.keys.identity.name] = _compare(own, desired)
     nodes: list[NodeDrift] = [{"name": name, **rows[name]} for name in sorted(rows)]
     return {"schema": CLUSTER_POLICIES.schema, "nodes": nodes}
@@ -98,9 +74,8 @@ def _failed(error: PeerRequestFailed) -> DriftState:
     return _row("unreachable", str(error))
 
 
-def _compare(reply: bytes, desired: Mapping[str, Revision]) -> DriftState:
-    """Return the row of a node, given its encoded `NodeSummary` and the cluster's profiles."""
-    summary = convert(parse_object(reply, PeerRequestFailed), NodeSummary, PeerRequestFailed)
+def _compare(summary: NodeSummary, desired: Mapping[str, Revision]) -> DriftState:
+    """Return the row of a node, given its summary and the cluster's profiles."""
     differences = "; ".join(_differences(summary.profiles, desired))
     row = _row("drifted" if differences else "in-sync", differences, summary.mode)
     return row | {"firing": summary.firing}

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from cluster.base.rows import printable
 from cluster.base.structs import dataclass
-from cluster.migration.messages import printable
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.state_file import StateFile
 from esnode.control.claimed_limits import ClaimedLimits

@@ -13,13 +13,13 @@ import trio
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.operator_records import OpaqueCommand
 from cluster.status.conditions import Condition
+from esnode.control.policy.calls import POLICY_PLAN, POLICY_STATUS, NodeSummary
 from esnode.control.policy.dependencies import (
-    PLAN_RPC,
-    STATUS_RPC,
     PolicyDependencies,
     PolicyRefused,
 )
 from esnode.federation.profile_records import KIND
+from esnode.model.documents.policies import PolicyPlan
 from esnode.model.job_states import Phase
 from esnode.model.readings.snapshot import Snapshot
 from esnode.telemetry.metrics.model import PolicyStats
@@ -45,8 +45,8 @@ class PolicyService:
         """What to tell the user while the engine is not loaded."""
         self._checked_log: object = None
         """The operator log's records as last searched. A changed log is a different object."""
-        deps.cluster.rpc_handlers[STATUS_RPC] = self._answer_peer
-        deps.cluster.rpc_handlers[PLAN_RPC] = self._answer_plan
+        deps.cluster.serve(POLICY_STATUS, self._answer_peer)
+        deps.cluster.serve(POLICY_PLAN, self._answer_plan)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled. Reports started once persisted limits are claimed again."""
@@ -118,12 +118,12 @@ class PolicyService:
         """Whether a profile is configured, or an earlier run has stored policy state."""
         return bool(self._deps.config.efficiency_profile_path) or os.path.isdir(self._deps.folder)
 
-    async def _answer_plan(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    async def _answer_plan(self, peer: NodeIdentity, text: str) -> PolicyPlan:
         from esnode.control.policy.cluster_plan import answer_plan
 
-        return await answer_plan(await self.engine(), request)
+        return await answer_plan(await self.engine(), text)
 
-    async def _answer_peer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
-        from esnode.control.policy.drift import encode_summary
+    async def _answer_peer(self, peer: NodeIdentity, request: None) -> NodeSummary:
+        from esnode.control.policy.drift import own_summary
 
-        return [await encode_summary(await self.engine())]
+        return await own_summary(await self.engine())

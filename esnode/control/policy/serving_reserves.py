@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import structlog
 import trio
 
+from cluster.base.rows import printable
 from cluster.base.structs import replace
-from cluster.migration.messages import printable
 from esnode.base.inputs.reserve import AUTO, Reserve
 from esnode.control.executor import ActionExecutor
 from esnode.control.policy.serving_plan import plan_reserves, server_gpus, short_hold_gpus

@@ -12,24 +12,27 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from msgspec import Struct, json
+from msgspec import Struct
 
 from esnode.control.schedulers.decisions import drain_limit
 from esnode.control.schedulers.model import SchedulerError
-from esnode.federation.fanout import ask_all, ask_peers
+from esnode.federation.calls import Call
+from esnode.federation.codecs import NOTHING, as_json
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 
-RPC = "scheduler-node/1"
 SAMPLE_SIZE = 32
 
 
 class NodeReport(Struct, frozen=True, kw_only=True):
-    """The reply to `RPC`."""
+    """A node's state in its scheduler."""
 
     name: str
     """In the scheduler."""
     counts_as_drained: bool
     has_spare_power: bool
+
+
+SCHEDULER_NODE = Call("scheduler-node/1", NOTHING, as_json(NodeReport))
 
 
 class RackCoordinator:
@@ -57,7 +60,7 @@ class RackCoordinator:
         if peers.has_others() and (reason := peers.why_not_now()):
             raise SchedulerError(f"cannot check the rack's drain limit: {reason}")
         rack = [peer for peer in peers.others() if local_node and peer.rack == local_node.rack]
-        results = await ask_peers(peers, rack, RPC, b"", json.Decoder(NodeReport).decode)
+        results = await SCHEDULER_NODE.ask_each(peers, rack, None)
         drained = []
         for peer in rack:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
@@ -86,7 +89,7 @@ class RackCoordinator:
         random.Random().shuffle(peers)
         # Prefer racks that have free GPUs.
         peers.sort(key=lambda peer: peer.free_gpus_of_rack == 0)
-        replies, _ = await ask_all(self._peers, peers[:SAMPLE_SIZE], RPC, b"", NodeReport)
+        replies, _ = await SCHEDULER_NODE.ask_all(self._peers, peers[:SAMPLE_SIZE], None)
         if names := {report.name for _, report in replies if report.has_spare_power}:
             return names
         raise SchedulerError("no other rack has spare power")

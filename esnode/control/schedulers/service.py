@@ -7,15 +7,15 @@ limit that the job asked for.
 """
 
 import random
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
 import structlog
 import trio
 
+from cluster.base.rows import printable
 from cluster.identity.chains import NodeIdentity
 from cluster.migration.causes import Cause
-from cluster.migration.messages import printable
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.clock import unix_seconds
 from esnode.base.state_file import StateFile
@@ -29,7 +29,6 @@ from esnode.control.schedulers.migrator import Migrator
 from esnode.control.schedulers.model import Backend, Headroom, SchedulerError, SchedulerTimeout
 from esnode.control.schedulers.node_state import NodeStatePublisher
 from esnode.control.schedulers.rack import NodeReport, RackCoordinator
-from esnode.federation.fanout import json_parts
 from esnode.jobs.inventory.scheduler_jobs import SchedulerJob
 from esnode.model.readings.snapshot import Snapshot
 
@@ -123,15 +122,13 @@ class SchedulerService:
             return False
         return bool(self.jobs.running or self.error) or not self.publisher.node.is_drained
 
-    async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        """Serve `rack.RPC`."""
+    def answer(self, peer: NodeIdentity, request: None) -> NodeReport:
+        """Serve `SCHEDULER_NODE`."""
         is_claiming = self._rack.is_claiming or self.evacuator.is_shedding_load
-        return json_parts(
-            NodeReport(
-                name=self.publisher.node.name,
-                counts_as_drained=is_claiming or self.publisher.counts_as_drained,
-                has_spare_power=self.health.headroom in (None, Headroom.HIGH),
-            )
+        return NodeReport(
+            name=self.publisher.node.name,
+            counts_as_drained=is_claiming or self.publisher.counts_as_drained,
+            has_spare_power=self.health.headroom in (None, Headroom.HIGH),
         )
 
     def conditions(self) -> Iterator[Condition]:

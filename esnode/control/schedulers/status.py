@@ -1,8 +1,8 @@
 """Reports of the scheduler integration: its status document, job rows and node conditions."""
 
+from cluster.base.rows import printable
 from cluster.base.structs import replace
 from cluster.migration.causes import Cause
-from cluster.migration.messages import printable
 from esnode.base.clock import unix_seconds
 from esnode.base.times import optional_utc_text
 from esnode.control.schedulers.model import Migration, SchedulerError, Step

@@ -15,15 +15,17 @@ from cluster.base.ids import NodeId
 from esnode.base.clock import unix_seconds
 from esnode.base.thread_pools import thread_pool
 from esnode.base.times import utc_text
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_all, by_name, unique_name
+from esnode.federation.codecs import as_json
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, by_name, unique_name
 from esnode.federation.peers import PeerNode
 from esnode.insights.accounting.usage import HOUR_SECONDS, UsagePage, UsageQuery
 
 if TYPE_CHECKING:
     from esnode.insights.accounting.report import Report
 
-RPC = "usage/1"
+USAGE = Call("usage/1", as_json(UsageQuery), as_json(UsagePage))
 ROWS_MAX = 200_000
 """The most rows that all nodes together may return, to bound the asking agent's memory."""
 # The whole collection may take this long, plus one second for every `_NODES_PER_SECOND` nodes, up
@@ -72,7 +74,7 @@ async def collect_report(
         raise _NoAnswer("its disk does not respond")
 
     async def read_peer(peer: PeerNode, wanted: UsageQuery) -> UsagePage:
-        replies, errors = await ask_all(peers, [peer], RPC, msgspec.json.encode(wanted), UsagePage)
+        replies, errors = await USAGE.ask_all(peers, [peer], wanted)
         if errors:
             raise _NoAnswer(*errors.values())
         _, page = replies[0]

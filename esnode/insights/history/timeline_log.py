@@ -21,9 +21,10 @@ from cluster.identity.chains import NodeIdentity
 from esnode.base.clock import unix_seconds
 from esnode.base.json_lines import append_lines
 from esnode.base.thread_pools import thread_pool
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.codecs import as_json
 from esnode.federation.events import RETAINED_EVENTS, ClusterEvents
-from esnode.federation.fanout import ask_all, json_parts
 from esnode.insights.history.repeats import RepeatFolder
 from esnode.insights.history.timeline import (
     Event,
@@ -37,7 +38,6 @@ from esnode.model.routes.cluster import TIMELINE
 
 log = structlog.get_logger("esnode.history")
 
-RPC = "timeline"
 FILE_NAME = "timeline.jsonl"
 FILE_BYTES_MAX = 4 * 1024**2
 CLUSTER_EVENTS_MAX = 20_000
@@ -46,6 +46,9 @@ REASON_CHARACTERS_MAX = 1000
 RETRY_SECONDS = 5.0
 _QUIET_CHECK_SECONDS = 60.0
 """How often ended series of repeats are looked for while no event occurs."""
+
+
+EVENTS = Call("timeline", as_json(EventFilter), as_json(NodeTimeline))
 
 
 class TimelineLog:
@@ -113,9 +116,9 @@ class TimelineLog:
                 limiter=thread_pool(__name__),
             )
 
-    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    async def answer(self, peer: NodeIdentity, wanted: EventFilter) -> NodeTimeline:
         """Serve a peer's query."""
-        return json_parts(await self.local(msgspec.json.decode(request, type=EventFilter)))
+        return await self.local(wanted)
 
     async def cluster(self, wanted: EventFilter) -> ClusterEventList:
         """Merge the timelines of all nodes, and name the nodes whose events are missing."""
@@ -124,9 +127,7 @@ class TimelineLog:
             share = max(10, CLUSTER_EVENTS_MAX // (len(members) + 1))
             wanted = msgspec.structs.replace(wanted, limit=min(wanted.limit, share))
         async with self._querying:
-            replies, unreachable = await ask_all(
-                self._peers, members, RPC, msgspec.json.encode(wanted), NodeTimeline
-            )
+            replies, unreachable = await EVENTS.ask_all(self._peers, members, wanted)
             timelines = {peer.name: reply for peer, reply in replies}
             timelines[self._peers.own_name()] = await self.local(wanted)
             events = await trio.to_thread.run_sync(

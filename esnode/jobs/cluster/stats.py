@@ -9,7 +9,7 @@ and *other* work is GPU work that esnode does not manage.
 from collections import Counter
 from collections.abc import Iterator
 
-from cluster.migration.messages import printable
+from cluster.base.rows import printable
 from cluster.status.model import JobCounts
 from esnode.jobs.cluster.service import MigrationService
 from esnode.jobs.inventory.workloads import Workload

@@ -12,8 +12,8 @@ import trio
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
+from cluster.base.rows import printable
 from cluster.base.structs import dataclass, replace
-from cluster.migration.messages import printable
 from cluster.migration.ownership import digest_of
 from esnode.base.thread_pools import thread_pool
 from esnode.base.user_checks import check_user_files, files_deadline

@@ -26,6 +26,8 @@ from cluster.base.ids import NodeId
 from cluster.migration.destination import FetchCheckpoint, Progress
 from cluster.migration.messages import Stage
 from esnode.base.expiry_file import StoredExpiryClock
+from esnode.federation.calls import Call
+from esnode.federation.codecs import FRAMES, as_row
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
@@ -33,7 +35,11 @@ from esnode.jobs.migration.checkpoints.cleanup import remove_folders
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused
 from esnode.jobs.migration.checkpoints.fetch_state import FetchSettings
 from esnode.jobs.migration.checkpoints.manifest import MANIFEST_BYTES_MAX, Digest
-from esnode.jobs.migration.checkpoints.requests import CHECKPOINT_RPC, TransferId
+from esnode.jobs.migration.checkpoints.requests import (
+    CHECKPOINT_REQUEST,
+    CheckpointRequest,
+    TransferId,
+)
 from esnode.jobs.migration.checkpoints.staging import DeclaredSize, StagingArea
 from esnode.jobs.migration.checkpoints.transport import TransferFailed, TransferRefused
 from esnode.jobs.migration.checkpoints.workdir import WorkdirSwap, restore_times, take_back
@@ -112,14 +118,17 @@ class _Transfer:
     """The transfer error; empty while in progress."""
 
 
+CHECKPOINT = Call("checkpoint", as_row(CHECKPOINT_REQUEST), FRAMES)
+
+
 @dataclass(slots=True, eq=False)
 class _PeerTransport:
     peers: MigrationPeers
     source: NodeId
 
-    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+    async def ask(self, question: CheckpointRequest) -> tuple[bytes, ...]:
         try:
-            return (await self.peers.ask(self.source, CHECKPOINT_RPC, question),)
+            return tuple(await CHECKPOINT.ask(self.peers, self.source, question))
         except PeerRequestFailed as failed:
             error_type = TransferRefused if failed.is_refused else TransferFailed
             raise error_type(str(failed)) from None

@@ -23,8 +23,8 @@ import trio
 
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
-from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.identity.chains import NodeIdentity
 from cluster.migration.destination import (
     FetchCheckpoint,
     InboundRecord,
@@ -34,22 +34,20 @@ from cluster.migration.destination import (
 from cluster.migration.messages import (
     Cancel,
     Commit,
+    Message,
     Reserve,
     Settle,
     Stage,
-    decode_message,
-    encode_message,
 )
 from esnode.base.beat import next_snapshot
 from esnode.federation.peers import MigrationPeers
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.admission import JobAdmission
-from esnode.jobs.migration.job_wire import decode_owner
-from esnode.jobs.migration.machine_wire import encode_machine
 from esnode.jobs.migration.ownership import record_of
 from esnode.jobs.model.ids import BadJobId, JobId, parse_job_id
-from esnode.jobs.model.job import InvalidJobTransition
+from esnode.jobs.model.job import InvalidJobTransition, Owner
 from esnode.jobs.placement.local_scheduler import LocalScheduler
+from esnode.jobs.placement.rules.machine import NodeCapacity
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -92,9 +90,8 @@ class InboundMigrations:
                 dead_peers = [peer.node_id for peer in self.peers.others() if not peer.is_live]
                 self.arrivals.release_reservations_of(dead_peers)
 
-    async def answer_job(self, asker: NodeId, body: bytes) -> bytes:
+    async def answer_job(self, peer: NodeIdentity, request: Message) -> Message:
         """Serve one migration request from a source node. Raises `PeerFault` to refuse it."""
-        request = decode_message(body)
         if not isinstance(request, Reserve | Cancel | Stage | Commit | Settle):
             raise Malformed("expected a request, got a reply")
         try:
@@ -114,14 +111,14 @@ class InboundMigrations:
             await self.admission.check_disk_space(request.work)
         async with self._lock:
             self.arrivals.advance(self.clock())
-            answer = self.arrivals.receive(request, asker, self.clock())
+            answer = self.arrivals.receive(request, peer.node_id, self.clock())
             if answer.record is not None:
                 await self._persist(answer.record)
         if answer.fetch is not None:
             self.fetch(answer.fetch)
-        return encode_message(answer.reply)
+        return answer.reply
 
-    async def answer_machine(self, body: bytes) -> bytes:
+    async def answer_machine(self, peer: NodeIdentity, owner: Owner) -> NodeCapacity:
         """Report this node's capacity to a peer that is looking for a node for one user's job.
 
         Raises:
@@ -131,7 +128,6 @@ class InboundMigrations:
         if snapshot is None or self.work.error:
             raise PeerFault(self.work.error or "the node has no telemetry yet")
         start_gate = self.work.gate
-        owner = decode_owner(body)
         await self.admission.resolve_user(owner.uid)
         # Empty if this node accepts the user's jobs from other nodes.
         user_refusal = self.admission.why_not_as(owner)
@@ -144,7 +140,7 @@ class InboundMigrations:
             self.why_closed() or user_refusal or ("" if start_gate.is_open else start_gate.reason)
         )
         speeds = tuple(self.scheduler.curves.runs.speeds())
-        return encode_machine(replace(capacity, gate_reason=reason, speeds=speeds))
+        return replace(capacity, gate_reason=reason, speeds=speeds)
 
     async def _persist(self, record: InboundRecord) -> None:
         job = JobId(record.job)

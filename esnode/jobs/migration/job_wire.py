@@ -14,13 +14,9 @@ from functools import partial
 from typing import Any
 
 from cluster.base.errors import Malformed
+from cluster.base.rows import printable
 from cluster.base.structs import dataclass, replace
-from cluster.migration.messages import (
-    DATA_BYTES_MAX,
-    REASON_CHARACTERS_MAX,
-    WORK_BYTES_MAX,
-    printable,
-)
+from cluster.migration.messages import DATA_BYTES_MAX, REASON_CHARACTERS_MAX, WORK_BYTES_MAX
 from esnode.base.decoding import convert
 from esnode.base.user_checks import check_user_files
 from esnode.jobs.model.caller import FILES_MAX, caller_process

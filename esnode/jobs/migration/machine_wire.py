@@ -10,6 +10,9 @@ import msgspec
 
 from cluster.base.errors import Malformed
 from esnode.base.decoding import convert, parse_object
+from esnode.federation.calls import Call
+from esnode.federation.codecs import Codec
+from esnode.jobs.migration.job_wire import decode_owner, encode_owner
 from esnode.jobs.placement.rules.machine import NodeCapacity
 
 _GPUS_MAX = 64
@@ -40,6 +43,10 @@ def decode_machine(data: bytes) -> NodeCapacity:
     machine = convert(document, NodeCapacity, Malformed)
     _check_range("machine", msgspec.to_builtins(machine))
     return machine
+
+
+CAPACITY = Call("machine", Codec(encode_owner, decode_owner), Codec(encode_machine, decode_machine))
+"""The request names the job's user, because admission depends on the user."""
 
 
 def _check_range(name: str, value: object) -> None:

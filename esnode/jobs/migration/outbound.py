@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from cluster.base.durable import StorageError
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.migration.effects import (
@@ -44,6 +43,8 @@ from cluster.migration.messages import (
     decode_message,
     encode_message,
 )
+from esnode.federation.calls import Call
+from esnode.federation.codecs import Codec
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
@@ -59,8 +60,8 @@ if TYPE_CHECKING:
     from cluster.migration.source import MigrationSource
     from esnode.jobs.process.runner import JobRunner
 
-JOB = "job"
-"""The peer RPC kind."""
+_MESSAGE = Codec(encode_message, decode_message)
+MIGRATION = Call("job", _MESSAGE, _MESSAGE)
 POLL_SECONDS = 0.5
 """Fallback poll interval while the job stops."""
 CANCEL_SECONDS = 3.0
@@ -273,13 +274,9 @@ class OutboundMigration:
 
     async def _ask(self, request: SendRequest) -> None:
         try:
-            answer = await self.deps.peers.ask(request.to, JOB, encode_message(request.message))
-            message = decode_message(answer)
+            message = await MIGRATION.ask(self.deps.peers, request.to, request.message)
         except PeerRequestFailed as failed:
             self.last_error = str(failed)
-            return
-        except Malformed as malformed:
-            self.last_error = f"invalid response: {malformed}"
             return
         finally:
             self._asking.discard(type(request.message))

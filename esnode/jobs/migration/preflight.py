@@ -6,17 +6,18 @@ must also see the newest files with their sizes. No content is read.
 """
 
 import secrets
-from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
 import trio
 
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
+from cluster.base.rows import printable
 from cluster.identity.chains import NodeIdentity
-from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
+from cluster.migration.messages import REASON_CHARACTERS_MAX
 from esnode.base.user_checks import files_deadline
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.migration.admission import FILES_SECONDS, JobAdmission
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, escape_name
@@ -29,7 +30,6 @@ from esnode.jobs.migration.job_wire import (
 from esnode.jobs.migration.shared_directory import RecentFile, probe, shared_directory
 from esnode.jobs.model.job import Job
 
-PREFLIGHT_RPC = "job-preflight/1"
 PROBE_SECONDS = 8.0
 """Below the timeout of a peer request."""
 PROBES_MAX = 4
@@ -59,6 +59,9 @@ class Response(msgspec.Struct, frozen=True):
     """The names of the requested files that are missing or have another size."""
     takes_workdir: bool = False
     """Without this answer, an agent of 0.12.0 sends only the checkpoint of a private directory."""
+
+
+PREFLIGHT = Call("job-preflight/1", as_json(Request), as_json(Response))
 
 
 class PreflightClient:
@@ -129,24 +132,21 @@ class PreflightClient:
 
     async def _response(self, to: NodeId, request: Request) -> Response:
         try:
-            answer = await self._send(to, msgspec.json.encode(request))
-            return msgspec.json.decode(answer, type=Response)
+            return await self._send(to, request)
         except PeerRequestFailed as failed:
             if failed.is_refused:
                 return Response(refusal=str(failed))
             raise CheckpointRefused(str(failed)) from None
-        except (msgspec.DecodeError, ValueError, RecursionError):
-            raise CheckpointRefused("invalid response from the destination") from None
 
-    async def _send(self, to: NodeId, body: bytes) -> bytes:
+    async def _send(self, to: NodeId, request: Request) -> Response:
         """Retry once, so that one broken connection does not abort a stopped job's migration."""
         try:
-            return await self._peers.ask(to, PREFLIGHT_RPC, body)
+            return await PREFLIGHT.ask(self._peers, to, request)
         except PeerRequestFailed as failed:
             if failed.is_refused:
                 raise
         await trio.sleep(RETRY_SECONDS)
-        return await self._peers.ask(to, PREFLIGHT_RPC, body)
+        return await PREFLIGHT.ask(self._peers, to, request)
 
 
 async def _encode(job: Job, saved_bytes: int | None) -> str:
@@ -168,20 +168,13 @@ class PreflightServer:
         self._admission = admission
         self._probes = trio.CapacityLimiter(PROBES_MAX)
 
-    async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def answer(self, peer: NodeIdentity, request: Request) -> Response:
         """Serve a request. Raises `Malformed`."""
-        try:
-            request = msgspec.json.decode(body, type=Request)
-        except (msgspec.DecodeError, ValueError, RecursionError):
-            raise Malformed("malformed preflight request") from None
-        return [msgspec.json.encode(await self._respond(peer.node_id, request))]
-
-    async def _respond(self, source: NodeId, request: Request) -> Response:
         if not request.work:
             return Response(takes_workdir=True)
         work = request.work.encode()
         # Admission first: the probe runs only as a user whose jobs this node accepts from peers.
-        refusal = await self._admission.preflight(source, work)
+        refusal = await self._admission.preflight(peer.node_id, work)
         if refusal or not request.marker:
             return Response(refusal)
         job = decode_job(work)

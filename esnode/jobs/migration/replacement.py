@@ -12,17 +12,20 @@ have finished.
 
 from collections.abc import Callable
 from dataclasses import field
+from typing import Annotated, NamedTuple
 
 import structlog
 import trio
 
-from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
+from cluster.base.rows import Form, Row, blob, checked, optional, text
 from cluster.base.structs import dataclass
-from cluster.migration.messages import printable
-from cluster.migration.ownership import read_job
+from cluster.identity.chains import NodeIdentity
+from cluster.migration.ownership import JOB_ID, read_job
 from esnode.base.beat import next_snapshot
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_row
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
@@ -41,8 +44,6 @@ from esnode.model.job_states import Phase, ReplacementStage
 
 log = structlog.get_logger("esnode.jobs")
 
-READINESS_RPC = "job-serving"
-"""The peer RPC kind."""
 POLL_SECONDS = 1.0
 UNPLACED_POLLS_MAX = 3
 """Consecutive polls in which a replacement is queued but not migrating before it is abandoned."""
@@ -52,7 +53,6 @@ LINE_CHARACTERS_MAX = 200
 KEPT_MAX = 200
 """How many finished replacements are remembered."""
 BY = "esnode"
-_FORMAT = 1
 
 
 OVER = (ReplacementStage.REPLACED, ReplacementStage.GIVEN_UP)
@@ -75,18 +75,29 @@ class Replacement:
     """When the destination stopped responding, on the loop's clock; None while it responds."""
 
 
+def _read_phase(word: str) -> str:
+    if word not in ("", *Phase):
+        raise Malformed("unknown phase")
+    return word
+
+
+_NODE_ID = Form(
+    lambda value: NodeId(blob(KEY_ID_BYTES, bytes_min=KEY_ID_BYTES).reader(value)), bytes
+)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerStatus:
     """A peer's report on a model server."""
 
-    phase: str
+    phase: Annotated[str, checked(str, _read_phase)]
     """Empty if the peer does not know the job."""
-    why_silent: str
+    why_silent: Annotated[str, text(LINE_CHARACTERS_MAX)]
     """Why the server is not ready; empty if it is."""
-    to_node: NodeId | None = None
+    to_node: Annotated[NodeId | None, optional(_NODE_ID, absent=b"")] = None
     """The node to which the job or its replacement migrated."""
-    heir: JobId | None = None
-    """The job that replaced this server, if any."""
+    heir: Annotated[JobId | None, optional(checked(str, lambda job: job and read_job(job)))] = None
+    """The job that replaced this server; empty if there is none, and None if the job is unknown."""
 
     @property
     def is_serving(self) -> bool:
@@ -97,6 +108,19 @@ class ServerStatus:
     def is_over(self) -> bool:
         """Whether the server can no longer become ready on that node."""
         return self.phase in ("", Phase.ENDED, Phase.DECLINED)
+
+
+class ReadinessRequest(NamedTuple):
+    """Asks a node whether one of its model servers is ready."""
+
+    job: Annotated[JobId, JOB_ID]
+
+
+READINESS = Call(
+    "job-serving",
+    as_row(Row(ReadinessRequest, (1,))),
+    as_row(Row(ServerStatus, (1,), omissible_from="heir")),
+)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -141,23 +165,22 @@ class Replacer:
                 self._drop_old_records()
                 await next_snapshot(POLL_SECONDS)
 
-    async def answer(self, body: bytes) -> bytes:
-        """Serve a peer's readiness query for a local server. Raises `Malformed`."""
-        match decode_document(body):
-            case (1, str() as name, *_):
-                job = self.work.job_table.get(JobId(read_job(name)))
-            case _:
-                raise Malformed("malformed readiness request")
+    async def answer(self, peer: NodeIdentity, request: ReadinessRequest) -> ServerStatus:
+        """Serve a peer's readiness query for a local server."""
+        job = self.work.job_table.get(request.job)
         if job is None:
-            return encode_document((_FORMAT, "", "", b""))
+            return ServerStatus(phase="", why_silent="")
         reason = job.reason
         if job.phase is Phase.RUNNING:
             reason = await self.work.why_not_ready(self.work.view(job.id))
         heir = replacement_of(job, self.work.job_table)
-        to_node = bytes.fromhex(job.to_node if heir is None else heir.to_node)
-        line = printable(reason[:LINE_CHARACTERS_MAX])
-        name = "" if heir is None else heir.id
-        return encode_document((_FORMAT, str(job.phase), line, to_node, name))
+        to_node = job.to_node if heir is None else heir.to_node
+        return ServerStatus(
+            phase=str(job.phase),
+            why_silent=reason,
+            to_node=NodeId.parse(to_node) if to_node else None,
+            heir=JobId("") if heir is None else heir.id,
+        )
 
     async def _follow(self, replacement: Replacement) -> None:
         """Poll until the replacement is over, and act on the phase of the copy's record.
@@ -303,12 +326,8 @@ class Replacer:
             return False
 
     async def _ask(self, node: NodeId, replacement: Replacement) -> ServerStatus:
-        request = encode_document((_FORMAT, replacement.heir or replacement.copy))
-        answer = await self.peers.ask(node, READINESS_RPC, request)
-        try:
-            return _read(answer)
-        except Malformed as malformed:
-            raise PeerRequestFailed(f"invalid response: {malformed}") from None
+        request = ReadinessRequest(replacement.heir or replacement.copy)
+        return await READINESS.ask(self.peers, node, request)
 
     async def _conclude(
         self, replacement: Replacement, copy: Job | None, original: Job | None
@@ -380,18 +399,3 @@ class Replacer:
             if self.work.job_table.get(copy) is None:
                 del self.known[copy]
                 self.copies.vain.pop(copy, None)
-
-
-def _read(data: bytes) -> ServerStatus:
-    phases = ("", *map(str, Phase))
-    match decode_document(data):
-        case (1, str() as phase, str() as reason, bytes() as to_node, *more) if (
-            phase in phases and len(to_node) in (0, KEY_ID_BYTES)
-        ):
-            name = more[0] if more else ""
-            heir = JobId(read_job(name)) if isinstance(name, str) and name else None
-            reason = printable(reason[:LINE_CHARACTERS_MAX])
-            to = NodeId(to_node) if to_node else None
-            return ServerStatus(phase=phase, why_silent=reason, to_node=to, heir=heir)
-        case _:
-            raise Malformed("malformed readiness response")

@@ -53,7 +53,7 @@ from esnode.jobs.placement.rules.decide import (
     decide,
     explain_places,
 )
-from esnode.jobs.placement.rules.filters import fit, gpu_refusal, reserve_free_resources
+from esnode.jobs.placement.rules.filters import BusyGpus, fit, gpu_refusal, reserve_free_resources
 from esnode.jobs.placement.rules.holds import first_passed
 from esnode.jobs.placement.rules.machine import RISKY_SCORE, GpuCapacity, NodeCapacity, release
 from esnode.jobs.placement.rules.model_choice import (
@@ -137,6 +137,8 @@ class LocalScheduler:
     """When each GPU was confirmed free."""
     _preempting_nodes: dict[JobId, str] = field(default_factory=dict)
     """The node on which capacity is being freed for each job."""
+    busy_reasons: dict[str, BusyGpus] = field(default_factory=dict)
+    """The last pass's pending reasons that only say that other jobs hold the GPUs."""
     _latest: tuple[Sequence[ResourceRequest], Sequence[Decision]] = ((), ())
     """The requests and decisions of the last pass."""
 
@@ -229,6 +231,9 @@ class LocalScheduler:
         starts: list[ScheduledStart] = []
         preemptions: list[PreemptionRequest | None] = []
         self._latest = ready, decisions
+        self.busy_reasons = {
+            one.lines[0]: one.busy for one in decisions if isinstance(one, Waiting) and one.busy
+        }
         age_seconds = oldest_age_seconds(snapshot)
         priorities = {request.job: request.priority for request in ready if not request.is_claim}
         is_off = self.is_preemption_off

@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterator
 from pathlib import PurePath
 
-from cluster.migration.messages import printable
+from cluster.base.rows import printable
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.beat import next_snapshot
 from esnode.base.user_checks import check_user_files, files_deadline

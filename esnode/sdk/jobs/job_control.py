@@ -179,6 +179,7 @@ class HeldJobCancellation(StopPlan):
 
     def _execute(self, run: Run) -> bool:
         from cluster.base.ids import NodeId
+        from cluster.base.rows import printable
         from cluster.identity.operator_records import OpaqueCommand
         from cluster.migration.cancellation import NO_NODE
         from cluster.migration.commands import (
@@ -186,7 +187,6 @@ class HeldJobCancellation(StopPlan):
             Reclaim,
             encode_workload_command,
         )
-        from cluster.migration.messages import printable
         from cluster.migration.ownership import EPOCH_MAX
 
         run.session.require_operator()

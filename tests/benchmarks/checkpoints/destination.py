@@ -18,6 +18,7 @@ from cluster.transport.addresses import read_socket_address
 from cluster.transport.binding import open_tcp_socket
 from cluster.transport.connection import PeerHello
 from cluster.transport.stream import StreamServer
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
 from esnode.jobs.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 from esnode.jobs.migration.checkpoints.restore import restore_checkpoint
@@ -35,7 +36,7 @@ async def give(source: Path, state: Path) -> None:
     listener = open_tcp_socket("127.0.0.1", 0)
 
     async def answer(_peer: PeerHello, _kind: str, body: bytes) -> object:
-        return await bench.serving.answer(RequestingPeer(DESTINATION), body)
+        return await CHECKPOINT.answer(bench.serving.answer, RequestingPeer(DESTINATION), body)
 
     server = StreamServer(
         context=end.server_context(),

@@ -13,13 +13,13 @@ from cluster.transport.addresses import read_socket_address, split_address
 from cluster.transport.connection import PeerConnection, StreamTraffic
 from cluster.transport.stream_frames import Hello, Request
 from cluster.transport.tls import client_context
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT
 from esnode.jobs.migration.checkpoints.client import DownloadFailed
 from esnode.jobs.migration.checkpoints.fetch_state import FetchSettings
 from esnode.jobs.migration.checkpoints.requests import (
     CheckpointRequest,
     Piece,
     Pieces,
-    encode_checkpoint_request,
 )
 from esnode.jobs.migration.checkpoints.server import NO_SUCH_OFFER
 from esnode.jobs.migration.checkpoints.transport import TransferRefused
@@ -69,7 +69,7 @@ async def test_a_member_without_the_right_token_gets_nothing(tmp_path: Path) -> 
         wanted = Pieces(pieces=(Piece(entry=0, chunk=0, offset_bytes=0, size_bytes=1),))
         question = CheckpointRequest(passage=passage, token=bytes(token), wanted=wanted)
         with pytest.raises(TransferRefused) as caught:
-            await ends.carrier().ask(encode_checkpoint_request(question))
+            await ends.carrier().ask(question)
 
     assert str(caught.value).endswith(NO_SUCH_OFFER)
 
@@ -162,7 +162,7 @@ async def test_stalled_reader_is_bounded_and_blocks_no_other_transfer(
         wanted = Pieces(pieces=(Piece(entry=0, chunk=0, offset_bytes=0, size_bytes=4 * MIB),))
         question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=wanted)
         for _ in range(7):  # a member may have eight connections, and its agent needs one
-            nursery.start_soon(silent_reader, ends, encode_checkpoint_request(question))
+            nursery.start_soon(silent_reader, ends, CHECKPOINT.request.encode(question))
         serving = ends.bench.serving
         await until(lambda: serving.refused_total == 3 and serving.sent_bytes_total == 16 * MIB)
         nursery.cancel_scope.cancel()

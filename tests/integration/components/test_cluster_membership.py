@@ -333,7 +333,7 @@ async def test_peer_request_while_not_a_member_gives_one_line_error(
 
     for answer in (cluster_service.answer_rack, cluster_service.answer_view):
         with pytest.raises(PeerFault, match="in no cluster"):
-            await answer(keys.identity, b"")
+            await answer(keys.identity, None)
 
 
 async def test_renewal_that_no_member_accepts_is_not_reported_as_done(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 """A draining node tells its peers why jobs remain on it."""
 
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -9,8 +10,9 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.migration.policy import BlockedMigration, MigrationCause
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.jobs.cluster.evacuation.blocked import BlockedJob, BlockedJobs
+from esnode.jobs.cluster.evacuation.blocked import BLOCKED_JOBS, BlockedJob, BlockedJobs
 from esnode.jobs.model.state import JobTable
+from tests.support.builders.calls import answered
 from tests.support.builders.job_records import JOB, submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)
@@ -20,7 +22,7 @@ STAY = BlockedJob(job=JOB, name="ticker", reason="the job is pinned to its node 
 def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
     async def ask(asked: NodeId, kind: str, body: bytes) -> bytes:
         assert asked != node
-        return answer(body)
+        return await answer(body)
 
     own = PeerNode(node_id=node, name="n", rack="r")
     peers: Any = SimpleNamespace(own=lambda: own, ask=ask)
@@ -31,16 +33,19 @@ def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
 
 async def test_drain_blockers_are_served_locally_and_fetched_from_peers() -> None:
     there = staying(OTHER)
-    here = staying(OWN, there.answer)
+    here = staying(OWN, partial(answered, BLOCKED_JOBS, there.answer))
 
     assert await here.at(OWN) == (STAY,)
     assert await here.at(OTHER) == (STAY,)
 
 
 async def test_invalid_response_raises_malformed() -> None:
-    here = staying(OWN, lambda body: b"\x93\x01\x02\x03")
+    async def garbled(body: bytes) -> bytes:
+        return b"\x93\x01\x02\x03"
+
+    here = staying(OWN, garbled)
 
     with pytest.raises(PeerRequestFailed, match="invalid response"):
         await here.at(OTHER)
     with pytest.raises(Malformed):
-        here.answer(b"\x91\x02")
+        await answered(BLOCKED_JOBS, here.answer, b"\x91\x02")

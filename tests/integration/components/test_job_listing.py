@@ -11,9 +11,11 @@ from cluster.base.ids import NodeId
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
+from esnode.jobs.cluster.queries.listing_wire import LISTING
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.document import JobView
 from esnode.jobs.model.state import JobTable
+from tests.support.builders.calls import answered
 from tests.support.builders.job_backups import backup
 from tests.support.builders.job_records import JOB, OTHER, starting, submitted
 
@@ -46,7 +48,7 @@ class Members:
             await trio.sleep_forever() if node_id in self._silent else await trio.sleep(0.1)
         finally:
             self._asking_count -= 1
-        return self._there.answer(body)
+        return await answered(LISTING, self._there.answer, body)
 
 
 def listing(job: Any, peers: Any) -> JobLister:

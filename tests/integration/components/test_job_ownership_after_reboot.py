@@ -15,9 +15,11 @@ from cluster.base.ids import NodeId
 from cluster.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode
 from esnode.jobs.cluster.recovery import reclaim
-from esnode.jobs.cluster.recovery.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
+from esnode.jobs.cluster.recovery.ownership_wire import ASKED_JOBS_MAX, OWNERSHIP
+from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.state import JobTable
+from tests.support.builders.calls import answered
 from tests.support.builders.job_records import submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)
@@ -53,7 +55,7 @@ class Member:
         return WorkloadCommands()
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
-        return self._standing.answer(body)
+        return await answered(OWNERSHIP, self._standing.answer, body)
 
 
 class Clock:

@@ -11,9 +11,11 @@ from cluster.base.ids import NodeId
 from cluster.migration.commands import WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queries.tracing import trace
+from esnode.jobs.cluster.recovery.ownership_wire import OWNERSHIP
 from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
 from esnode.jobs.model.records import HandedOver, Released
 from esnode.jobs.model.state import JobTable
+from tests.support.builders.calls import answered
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 
 ONE, TWO, THREE = (NodeId(bytes([number]) * 16) for number in (1, 2, 3))
@@ -44,7 +46,7 @@ class Nodes:
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         if node_id not in self._job_tables:
             raise PeerRequestFailed("no answer within 5 s")
-        return standing(node_id, self._job_tables).answer(body)
+        return await answered(OWNERSHIP, standing(node_id, self._job_tables).answer, body)
 
 
 def standing(own: NodeId, job_tables: Mapping[NodeId, JobTable]) -> OwnershipMonitor:

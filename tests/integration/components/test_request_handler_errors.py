@@ -9,6 +9,8 @@ import pytest
 
 from cluster.identity.chains import NodeIdentity
 from cluster.transport.connection import StreamRefused
+from esnode.federation.calls import Call
+from esnode.federation.codecs import BYTES, FRAMES
 from tests.support.harness.cluster.cluster_services import agent, token_of
 from tests.support.harness.cluster.hosts import Cluster
 
@@ -22,7 +24,7 @@ async def test_handler_exception_returns_one_line_error_to_the_caller(
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
-        first.rpc_handlers["checkpoint"] = broken
+        first.serve(Call("checkpoint", BYTES, FRAMES), broken)
         await first.join(token_of(cluster, may_found=True), "n1")
         address = first.running().address
         await second.join(token_of(cluster, address), "n2")

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from cluster.base.structs import replace
 from esnode.control.priority_throttling import PriorityThrottler
 from esnode.jobs.cluster.queries.listing import JobLister
-from esnode.jobs.cluster.queries.listing_wire import decode_job_list, encode_job_list, listed
+from esnode.jobs.cluster.queries.listing_wire import listed
 from esnode.jobs.document import summarize
 from esnode.jobs.inventory.gpu_contexts import GpuContexts
 from esnode.jobs.inventory.gpu_memory import used_bytes
@@ -19,6 +19,7 @@ from esnode.jobs.inventory.workloads import list_workloads
 from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.state import job_of, state_of
 from esnode.model.job_states import Phase
+from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.harness.control.cooling_bench import MOVABLE, OWNER, CoolingBench
 from tests.support.harness.views.web_pages import visible_text
 from tests.unit.esnode.agent.api.test_view import pages_of

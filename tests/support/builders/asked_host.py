@@ -67,7 +67,7 @@ class AskedHost:
     async def node_at(self, address: Address) -> None:
         raise StreamFailed("nobody")
 
-    async def ask(self, address: Address, kind: str) -> list[bytes]:
+    async def ask(self, address: Address, kind: str, body: bytes) -> list[bytes]:
         self.asked.append(address)
         answer = self.answers.get(address)
         await trio.sleep(60.0 if answer is None else self.answer_seconds)

@@ -9,10 +9,11 @@ import trio
 
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
 from esnode.jobs.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 from esnode.jobs.migration.checkpoints.fetch_state import FetchSettings
-from esnode.jobs.migration.checkpoints.requests import TransferId
+from esnode.jobs.migration.checkpoints.requests import CheckpointRequest, TransferId
 from esnode.jobs.migration.checkpoints.safe_open import TreeLocation
 from esnode.jobs.migration.checkpoints.server import CheckpointOffer, CheckpointServer
 from esnode.jobs.migration.checkpoints.staging import DeclaredSize, StagingArea, StagingLimits
@@ -101,7 +102,7 @@ class DirectTransport:
     count: int = 0
     carried_bytes: int = 0
 
-    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+    async def ask(self, question: CheckpointRequest) -> tuple[bytes, ...]:
         self.count += 1
         number = self.count
         if self.stop_after_bytes is not None and self.carried_bytes > self.stop_after_bytes:
@@ -110,7 +111,8 @@ class DirectTransport:
         if self.before is not None:
             await self.before(number)
         try:
-            parts = tuple(await self.serving.answer(self.asker, question))
+            body = CHECKPOINT.request.encode(question)
+            parts = tuple(await CHECKPOINT.answer(self.serving.answer, self.asker, body))
         except PeerFault as fault:
             raise TransferRefused(f"there: {fault}") from None
         self.carried_bytes += sum(map(len, parts))
@@ -125,7 +127,7 @@ class HookedTransport:
     before: Callable[[int], None]
     count: int = 0
 
-    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+    async def ask(self, question: CheckpointRequest) -> tuple[bytes, ...]:
         self.count += 1
         self.before(self.count)
         return await self.carrier.ask(question)

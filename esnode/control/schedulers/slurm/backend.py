@@ -14,7 +14,7 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
-from cluster.migration.messages import printable
+from cluster.base.rows import printable
 from esnode.base.clock import unix_seconds
 from esnode.base.thread_pools import thread_pool
 from esnode.config import Config

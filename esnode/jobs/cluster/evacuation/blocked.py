@@ -5,31 +5,38 @@ a policy. It is blocked if, for example, the job is pinned or no other node can 
 """
 
 from collections.abc import Callable, Sequence
+from typing import Annotated, NamedTuple
 
-from cluster.base.codec import decode_document, encode_document
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
+from cluster.base.rows import Row, array
 from cluster.base.structs import dataclass
-from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
-from cluster.migration.ownership import read_job
+from cluster.identity.chains import NodeIdentity
+from cluster.migration.messages import REASON
+from cluster.migration.ownership import JOB_ID
 from cluster.migration.policy import BlockedMigration
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.calls import Call
+from esnode.federation.codecs import EMPTY_ROW, as_row
+from esnode.federation.peers import MigrationPeers
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
 
-BLOCKED_JOBS_RPC = "job-staying"
-"""The peer RPC kind."""
 RESPONSE_JOBS_MAX = 100
-_FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BlockedJob:
     """A job whose evacuation is blocked."""
 
-    job: str
-    name: str
-    reason: str
+    job: Annotated[str, JOB_ID]
+    name: Annotated[str, REASON]
+    reason: Annotated[str, REASON]
+
+
+class _Reply(NamedTuple):
+    jobs: Annotated[tuple[BlockedJob, ...], array(Row(BlockedJob), RESPONSE_JOBS_MAX)]
+
+
+BLOCKED_JOBS = Call("job-staying", EMPTY_ROW, as_row(Row(_Reply, (1,))))
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -53,43 +60,13 @@ class BlockedJobs:
             for migration, job in pairs
         )
 
-    def answer(self, body: bytes) -> bytes:
-        """Serve a peer's request for blocked jobs. Raises `Malformed`."""
-        match decode_document(body):
-            case (1, *_):
-                pass
-            case _:
-                raise Malformed("malformed blocked-jobs request")
-        rows = tuple(
-            (job.job, job.name, printable(job.reason[:REASON_CHARACTERS_MAX]))
-            for job in self.own()[:RESPONSE_JOBS_MAX]
-        )
-        return encode_document((_FORMAT, rows))
+    def answer(self, peer: NodeIdentity, request: None) -> _Reply:
+        """Serve a peer's request for blocked jobs."""
+        return _Reply(self.own()[:RESPONSE_JOBS_MAX])
 
     async def at(self, node: NodeId) -> tuple[BlockedJob, ...]:
         """Return any node's blocked jobs. Raises `PeerRequestFailed` if it is down or too old."""
         local_node = self.peers.own()
         if local_node is not None and local_node.node_id == node:
             return self.own()
-        answer = await self.peers.ask(node, BLOCKED_JOBS_RPC, encode_document((_FORMAT,)))
-        try:
-            return _read(answer)
-        except Malformed as malformed:
-            raise PeerRequestFailed(f"invalid response: {malformed}") from None
-
-
-def _read(response: bytes) -> tuple[BlockedJob, ...]:
-    match decode_document(response):
-        case (1, tuple(rows)) if len(rows) <= RESPONSE_JOBS_MAX:
-            return tuple(map(_read_row, rows))
-        case _:
-            raise Malformed("malformed blocked-jobs response")
-
-
-def _read_row(row: object) -> BlockedJob:
-    match row:
-        case (str() as job, str() as name, str() as reason, *_):
-            name, reason = (printable(text[:REASON_CHARACTERS_MAX]) for text in (name, reason))
-            return BlockedJob(job=read_job(job), name=name, reason=reason)
-        case _:
-            raise Malformed("malformed blocked-job entry")
+        return (await BLOCKED_JOBS.ask(self.peers, node, None)).jobs

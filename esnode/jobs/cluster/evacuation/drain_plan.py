@@ -4,16 +4,17 @@ The node in question computes the plan, because only it has the job specificatio
 reserved or stopped, so a real drain can still be refused by a destination.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
-from cluster.base.codec import decode_document, encode_document
-from cluster.base.errors import Malformed, PeerFault
+from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
+from cluster.base.rows import FLAG, Row, array, text
 from cluster.base.structs import dataclass, replace
-from cluster.identity.chains import NodeIdentity
-from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
+from cluster.migration.messages import REASON
 from esnode.base.inputs.errors import shortened_list
+from esnode.federation.calls import Call
+from esnode.federation.codecs import EMPTY_ROW, as_row
 from esnode.federation.peers import PeerRequestFailed
 from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
 from esnode.jobs.cluster.queue.node_selection import could_run_on, rank
@@ -29,24 +30,28 @@ from esnode.model.readings.snapshot import Snapshot
 if TYPE_CHECKING:
     from esnode.jobs.inventory.workloads import Workload
 
-REQUEST = "drain-plan"
 JOBS_MAX = 100
 """Jobs planned per node. Any further jobs are reported together, as blocked."""
-_FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrainStep:
     """What a drain would do with one job, or with a GPU process that esnode does not manage."""
 
-    job: str = ""
-    name: str
-    destination: str = ""
+    job: Annotated[str, text()] = ""
+    name: Annotated[str, text()]
+    destination: Annotated[str, text()] = ""
     """Node name; empty if the work cannot move."""
-    detail: str
-    is_external: bool = False
+    detail: Annotated[str, REASON]
+    is_external: Annotated[bool, FLAG] = False
     """The step is a GPU that work outside esnode and its scheduler uses."""
 
+
+class _Reply(NamedTuple):
+    steps: Annotated[Sequence[DrainStep], array(Row(DrainStep))]
+
+
+DRAIN_PLAN = Call("drain-plan", EMPTY_ROW, as_row(Row(_Reply, (1,))))
 
 # In the functions below, `scheduled` plans the work of an external scheduler, if there is one.
 SchedulerPlan = Callable[[], Awaitable[tuple[list[DrainStep], set[str]]]]
@@ -65,50 +70,14 @@ async def plan_drain(
     try:
         if local_node is not None and local_node.node_id == node:
             return await plan_local(scheduler, scheduled)
-        answer = await scheduler.peers.ask(node, REQUEST, encode_document((_FORMAT,)))
-        match decode_document(answer):
-            case (1, tuple(rows), *_):
-                return [read_step(row) for row in rows]
-            case _:
-                raise Malformed("malformed drain plan")
-    except (Malformed, PeerFault) as error:
+        return list((await DRAIN_PLAN.ask(scheduler.peers, node, None)).steps)
+    except PeerFault as error:
         raise PeerRequestFailed(str(error)) from None
 
 
-async def answer_peer(
-    scheduler: ClusterScheduler,
-    asker: NodeIdentity,
-    body: bytes,
-    scheduled: SchedulerPlan | None = None,
-) -> Iterable[bytes]:
-    """Send this node's drain plan to a peer."""
-    rows = tuple(
-        (
-            step.job,
-            step.name,
-            step.destination,
-            step.detail[:REASON_CHARACTERS_MAX],
-            step.is_external,
-        )
-        for step in await plan_local(scheduler, scheduled)
-    )
-    return [encode_document((_FORMAT, rows))]
-
-
-def read_step(row: object) -> DrainStep:
-    """Parse one step of a peer's drain plan. Raises `Malformed`."""
-    match row:
-        case (str(job), str(name), str(destination), str(detail), bool(is_external), *_):
-            job, name, destination, detail = map(printable, (job, name, destination, detail))
-            return DrainStep(
-                job=job,
-                name=name,
-                destination=destination,
-                detail=detail,
-                is_external=is_external,
-            )
-        case _:
-            raise Malformed("malformed drain plan")
+async def answer_peer(scheduler: ClusterScheduler, scheduled: SchedulerPlan | None) -> _Reply:
+    """Return this node's drain plan for a peer."""
+    return _Reply(await plan_local(scheduler, scheduled))
 
 
 async def plan_local(

@@ -8,15 +8,15 @@ take. A destination that cannot tell counts only with the watts that nobody has 
 So does one in the same rack, where the job takes the watts that it frees.
 """
 
-from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Annotated, NamedTuple, Protocol
 
-from cluster.base.codec import decode_document, encode_document
-from cluster.base.errors import Malformed
-from cluster.base.fields import read_number
+from cluster.base.fields import U64_MAX
+from cluster.base.rows import Row, number, optional, scaled
 from cluster.identity.chains import NodeIdentity
 from cluster.status.model import GPUS_MAX
-from esnode.federation.fanout import ask_peers
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_row
 from esnode.federation.peers import PeerRequestFailed
 from esnode.jobs.cluster.evacuation.speeds import speed_of, speed_there, uncapped_speed_of
 from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
@@ -29,10 +29,35 @@ from esnode.jobs.placement.running_curve import running_curve
 if TYPE_CHECKING:
     from esnode.power.forecast.job_move import Arrival, Departure
 
-ARRIVAL_RPC = "arrival"
-_FORMAT = 1
 _THOUSANDTHS = 1000
 _LOST_GPUS_MAX = 10_000
+
+
+_RATIO = optional(scaled(_THOUSANDTHS, _THOUSANDTHS))
+
+
+class ArrivalRequest(NamedTuple):
+    """Asks a node what a job would get there."""
+
+    gpu_count: Annotated[int, number(GPUS_MAX, at_least=1)]
+    demand_ratio: Annotated[float, scaled(_THOUSANDTHS, U64_MAX, at_least=1)]
+
+
+class ArrivalReply(NamedTuple):
+    """The fields of an `Arrival`; all None if the node cannot tell."""
+
+    limit_ratio: Annotated[float | None, _RATIO] = None
+    lost_gpus: Annotated[
+        float | None, optional(scaled(_THOUSANDTHS, _THOUSANDTHS * _LOST_GPUS_MAX))
+    ] = None
+    worst_loss_ratio: Annotated[float | None, _RATIO] = None
+
+
+ARRIVAL = Call(
+    "arrival",
+    as_row(Row(ArrivalRequest, (1,))),
+    as_row(Row(ArrivalReply, (1,), omissible_from="limit_ratio")),
+)
 
 
 class RackForecasts(Protocol):
@@ -109,10 +134,13 @@ async def estimate_gain(
         if not gpu_refusal(request, gpu)
     ]
     uncapped_there = min((gpu_work(request, gpu) or 0.0 for gpu in free_gpus), default=0.0)
-    body = encode_document((_FORMAT, len(positions), round(_THOUSANDTHS * curve.knee_ratio)))
-    replies = await ask_peers(scheduler.peers, [peer], ARRIVAL_RPC, body, decode_arrival)
+    replies = await ARRIVAL.ask_each(
+        scheduler.peers, [peer], ArrivalRequest(len(positions), curve.knee_ratio)
+    )
     arrival = replies[peer.node_id]
-    if arrival is None or isinstance(arrival, PeerRequestFailed) or not uncapped_there:
+    if isinstance(arrival, PeerRequestFailed) or not uncapped_there:
+        return gain
+    if arrival.limit_ratio is None or arrival.lost_gpus is None:
         return gain
     return MoveGain(
         gain.speed_here,
@@ -122,38 +150,18 @@ async def estimate_gain(
     )
 
 
-async def answer_peer(
-    scheduler: ClusterScheduler, forecasts: RackForecasts, peer: NodeIdentity, body: bytes
-) -> Iterable[bytes]:
-    """Tell a peer what its job would get here. Raises `Malformed`."""
+def answer_peer(
+    scheduler: ClusterScheduler,
+    forecasts: RackForecasts,
+    peer: NodeIdentity,
+    request: ArrivalRequest,
+) -> ArrivalReply:
+    """Tell a peer what its job would get here."""
     work = scheduler.work
     allocated = []
     if work.snapshot is not None:
         now = scheduler.unix_clock()
         machine = scheduler.local_scheduler.machine(work.job_table, work.snapshot, now)
         allocated = [position for position, gpu in enumerate(machine.gpus) if gpu.holders]
-    match decode_document(body):
-        case (1, count, demand, *_):
-            demand_ratio = min(1.0, read_number(demand, at_least=1) / _THOUSANDTHS)
-            gpu_count = read_number(count, GPUS_MAX, at_least=1)
-            arrival = forecasts.arrival(allocated, gpu_count, demand_ratio)
-        case _:
-            raise Malformed("malformed request for a forecast")
-    return [encode_document((_FORMAT, *(round(_THOUSANDTHS * value) for value in arrival or ())))]
-
-
-def decode_arrival(reply: bytes) -> "Arrival | None":
-    """Return None if the peer cannot tell. Raises `Malformed`."""
-    from esnode.power.forecast.job_move import Arrival
-
-    match decode_document(reply):
-        case (1,):
-            return None
-        case (1, limit, lost, worst, *_):
-            return Arrival(
-                read_number(limit, _THOUSANDTHS) / _THOUSANDTHS,
-                read_number(lost, _THOUSANDTHS * _LOST_GPUS_MAX) / _THOUSANDTHS,
-                read_number(worst, _THOUSANDTHS) / _THOUSANDTHS,
-            )
-        case _:
-            raise Malformed("malformed forecast")
+    arrival = forecasts.arrival(allocated, request.gpu_count, min(1.0, request.demand_ratio))
+    return ArrivalReply() if arrival is None else ArrivalReply(*arrival)

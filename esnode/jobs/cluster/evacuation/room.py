@@ -6,16 +6,16 @@
 Neither request changes a job's owner.
 """
 
-from collections.abc import Iterable
-
 import msgspec
 import structlog
 import trio
 
 from cluster.base.errors import Malformed, PeerFault
-from cluster.base.ids import WORK, NodeId
+from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.migration.admission import JobAdmission
 from esnode.jobs.migration.job_wire import JobTooLarge, decode_job, encode_job
@@ -26,7 +26,6 @@ from esnode.model.job_states import Phase
 
 log = structlog.get_logger("esnode.jobs")
 
-ROOM_RPC = "job-room/1"
 _PASS_SECONDS = 3.0
 """How long a request waits for the scheduling pass that decides it."""
 _ANSWER_SECONDS = 8.0
@@ -44,6 +43,9 @@ class RoomAnswer(msgspec.Struct, frozen=True):
     is_granted: bool = False
     is_ready: bool = False
     """The migration can begin."""
+
+
+ROOM = Call("job-room/1", as_json(_Request), as_json(RoomAnswer), needs_work_role=True)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -70,24 +72,19 @@ class RoomRequests:
     async def _ask(self, node: str, request: _Request) -> RoomAnswer:
         try:
             with trio.fail_after(_ANSWER_SECONDS):
-                body = msgspec.json.encode(request)
-                reply = await self.peers.ask(NodeId(bytes.fromhex(node)), ROOM_RPC, body)
-            return msgspec.json.decode(reply, type=RoomAnswer)
-        except (PeerRequestFailed, msgspec.DecodeError, trio.TooSlowError) as error:
+                return await ROOM.ask(self.peers, NodeId(bytes.fromhex(node)), request)
+        except (PeerRequestFailed, trio.TooSlowError) as error:
             log.debug("room_not_granted", job=request.job, node=node, detail=str(error))
             return RoomAnswer()
 
-    async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def answer(self, peer: NodeIdentity, request: _Request) -> RoomAnswer:
         """Serve a peer's request. Raises `PeerFault` or `Malformed`."""
-        if WORK not in peer.roles:
-            raise PeerFault("the node's certificate does not allow it to run jobs")
         try:
-            request = msgspec.json.decode(body, type=_Request)
             job_id = parse_job_id(request.job)
-        except (msgspec.DecodeError, UnicodeError, RecursionError, BadJobId):
+        except BadJobId:
             raise Malformed("malformed room request") from None
         if request.work is None:
-            return [msgspec.json.encode(self._accept_queued(job_id))]
+            return self._accept_queued(job_id)
         if refusal := await self.admission.preflight(peer.node_id, request.work):
             raise PeerFault(refusal)
         known = self.admission.work.job_table.get(job_id)
@@ -102,7 +99,7 @@ class RoomRequests:
             owner=decoded.owner,
             waits_since_unix_seconds=decoded.waits_since_unix_seconds,
         )
-        return [msgspec.json.encode(await self._preempt_for(job))]
+        return await self._preempt_for(job)
 
     def _accept_queued(self, job_id: JobId) -> RoomAnswer:
         admission = self.admission

@@ -27,7 +27,7 @@ from esnode.jobs.cluster.queries.listing import ClusterJobs, JobLister
 from esnode.jobs.cluster.queries.listing_wire import describe_listed, merge_job_lists
 from esnode.jobs.cluster.queries.tracing import Trace
 from esnode.jobs.cluster.queue.node_selection import NodeOption
-from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
 from esnode.jobs.migration.outbound import OutboundMigration
 from esnode.jobs.migration.replacement import Replacement
 from esnode.jobs.model.job import Job

@@ -5,7 +5,7 @@ each request once, in the background, and the sender repeats the RPC until it ge
 """
 
 import hashlib
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from dataclasses import field
 from math import inf
 from typing import Any
@@ -18,7 +18,8 @@ from cluster.base.errors import PeerFault
 from cluster.base.ids import WORK, NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
-from cluster.transport.stream_frames import BODY_BYTES_MAX
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json, or_empty
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.jobs.cluster.queries.forwarding_wire import (
     VALID_SECONDS,
@@ -37,8 +38,8 @@ from esnode.model.routes.table import RouteMatch, match_forwarded
 
 log = structlog.get_logger("esnode.jobs")
 
-FORWARD = "job-request"
-"""The RPC kind. An empty response means that the request is still running."""
+FORWARD = Call("job-request", as_json(Envelope), or_empty(as_json(Reply)))
+"""No reply means that the request is still running."""
 REQUEST_SECONDS = 55.0
 POLL_SECONDS = 1.0
 PER_PEER_MAX = 1000
@@ -50,7 +51,7 @@ class _Call:
     """A forwarded request that is running or has finished."""
 
     done: trio.Event = field(default_factory=trio.Event)
-    reply: bytes = b""
+    reply: Reply | None = None
     expires_at: float = inf
 
 
@@ -60,17 +61,14 @@ async def forward(peers: MigrationPeers, to: NodeId, envelope: Envelope) -> Repl
     Raises:
         PeerRequestFailed: the peer is unreachable or refuses the RPC.
     """
-    data = msgspec.json.encode(envelope)
-    reply = b""
+    reply = None
     try:
         with trio.fail_after(REQUEST_SECONDS):
-            while not reply:
-                reply = await peers.ask(to, FORWARD, data)
-        return msgspec.json.decode(reply, type=Reply)
+            while reply is None:
+                reply = await FORWARD.ask(peers, to, envelope)
     except trio.TooSlowError:
         raise PeerRequestFailed(f"no reply within {REQUEST_SECONDS:g} s") from None
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise PeerRequestFailed(f"invalid reply: {error}") from None
+    return reply
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -99,13 +97,13 @@ class ForwardedRequests:
             finally:
                 self._nursery = None
 
-    async def answer(self, peer: NodeIdentity, data: bytes) -> Iterable[bytes]:
+    async def answer(self, peer: NodeIdentity, envelope: Envelope) -> Reply | None:
         """Serve one RPC.
 
         Raises:
             PeerFault: the request is malformed or misdirected, or the peer sends too many.
         """
-        envelope, request = unseal(data)
+        request = unseal(envelope)
         local_node = self.peers.own()
         if local_node is None or self._nursery is None:
             raise PeerFault("the agent is starting or stopping")
@@ -124,8 +122,7 @@ class ForwardedRequests:
             await call.done.wait()
         if call.reply and _may_be_repeated(request):
             call.expires_at = now  # logs are large, and a terminal's exchanges are many
-        starts = range(0, len(call.reply), BODY_BYTES_MAX)
-        return [call.reply[start : start + BODY_BYTES_MAX] for start in starts]
+        return call.reply
 
     async def _run(
         self, call: _Call, node: str, peer: NodeIdentity, envelope: Envelope, request: JobRequest
@@ -136,7 +133,7 @@ class ForwardedRequests:
         except Exception:  # one request must not stop the agent
             log.exception("forwarded_request_failed", peer=peer.name, path=request.path)
             reply = _error(500, "failed", f"The request failed on {node}; see its agent's log.")
-        call.reply = msgspec.json.encode(reply)
+        call.reply = reply
         # Kept for as long as the signature is valid, so that a replay has no effect.
         call.expires_at = trio.current_time() + 2 * VALID_SECONDS
         call.done.set()

@@ -64,15 +64,14 @@ def seal(request: JobRequest, operator: OperatorKeys | None) -> Envelope:
     )
 
 
-def unseal(data: bytes) -> tuple[Envelope, JobRequest]:
-    """Decode an envelope and its request, without checking credentials.
+def unseal(envelope: Envelope) -> JobRequest:
+    """Decode an envelope's request, without checking credentials.
 
     Raises:
-        Malformed: the data is not a forwarded request.
+        Malformed: the envelope holds no forwarded request.
     """
     try:
-        envelope = msgspec.json.decode(data, type=Envelope)
-        return envelope, msgspec.json.decode(envelope.request, type=JobRequest)
+        return msgspec.json.decode(envelope.request, type=JobRequest)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Malformed(f"invalid forwarded request: {error}") from None
 

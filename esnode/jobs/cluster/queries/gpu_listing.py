@@ -10,11 +10,12 @@ from collections.abc import Callable, Iterable, Mapping
 
 import trio
 
+from cluster.base.rows import printable
 from cluster.identity.chains import NodeIdentity
-from cluster.migration.messages import printable
 from cluster.status.conditions import Condition
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import ask_all, json_parts
+from esnode.federation.codecs import NOTHING, as_json
 from esnode.jobs.cluster.queries.gpu_faults import ignored_kinds
 from esnode.jobs.cluster.queries.listing import CACHE_SECONDS, JobLister
 from esnode.jobs.inventory.capping import is_power_capped
@@ -31,7 +32,7 @@ from esnode.model.readings.thermal_severity import thermal_level
 from esnode.model.routes.jobs import CLUSTER_GPUS
 from esnode.telemetry.gpu_problems import faulty_gpus
 
-GPU_LIST_RPC = "gpu-list/1"
+GPU_LIST = Call("gpu-list/1", NOTHING, as_json(list[GpuRow]))
 _UNREAD = "its GPU driver does not work or is still starting; run `esnode diagnostics` on that node"
 
 
@@ -54,9 +55,9 @@ class GpuLister:
         self._cache: dict[str, tuple[float, ClusterGpus]] = {}
         """Expiry time and document, by rack."""
 
-    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    async def answer(self, peer: NodeIdentity, request: None) -> list[GpuRow]:
         """Serve this node's GPUs to a peer."""
-        return json_parts(await self._named_rows())
+        return await self._named_rows()
 
     async def list_gpus(self, rack: str = "") -> ClusterGpus:
         """Return the GPUs of all nodes or of one rack, and name the nodes that did not answer."""
@@ -75,7 +76,7 @@ class GpuLister:
         """List the GPUs of all members, or of one rack's. A row without a UUID is only counted."""
         members = [peer for peer in self._peers.members() if not peer.has_left]
         members = [peer for peer in members if rack in ("", peer.rack)]
-        replies, unreachable = await ask_all(self._peers, members, GPU_LIST_RPC, b"", list[GpuRow])
+        replies, unreachable = await GPU_LIST.ask_all(self._peers, members, None)
         own = self._peers.own()
         rows = await self._named_rows() if own is None or rack in ("", own.rack) else []
         for peer, peer_rows in replies:

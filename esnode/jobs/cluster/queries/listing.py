@@ -5,20 +5,20 @@ from dataclasses import field
 
 import trio
 
-from cluster.base.codec import decode_document, encode_document
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
+from cluster.base.rows import printable
 from cluster.base.structs import dataclass, replace
-from cluster.migration.messages import printable
+from cluster.identity.chains import NodeIdentity
 from cluster.status.work import GpuCounts, WorkDigest
 from esnode.base.text import counted
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, TIMED_OUT, ask_peers
+from esnode.federation.fanout import TIMED_OUT
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queries.job_speed import estimate_speed
 from esnode.jobs.cluster.queries.listing_wire import (
+    LISTING,
+    JobList,
+    JobListRequest,
     ListedJob,
-    decode_job_list,
-    encode_job_list,
     listed,
     merge_job_lists,
     select,
@@ -47,8 +47,6 @@ from esnode.model.readings.clock_causes import (
 )
 from esnode.model.totals import sum_if_complete
 
-LISTING = "job-list"
-"""The peer RPC kind."""
 NODE_SECONDS = 2.0
 """Timeout per node."""
 ALL_SECONDS = 5.0
@@ -57,7 +55,6 @@ CACHE_SECONDS = 1.0
 """Minimum cache lifetime."""
 _FAILED_SECONDS = 0.5
 """Timeout for the nodes that were declared failed."""
-_FORMAT = 1
 _REMOVED = "the node is down or was removed"
 
 
@@ -128,16 +125,9 @@ class JobLister:
         self.scheduler_jobs = jobs
         self.answering_scheduler = answering
 
-    def answer(self, body: bytes) -> bytes:
-        """Serve this node's job list to a peer. Raises `Malformed`."""
-        # A request is (format version, whether to include ended jobs, perhaps one job's ID).
-        match decode_document(body):
-            case (1, bool() as is_all, str() as job_id, *_):
-                return encode_job_list(*self.own_jobs(is_all=is_all, job_id=job_id))
-            case (1, bool() as is_all, *_):
-                return encode_job_list(*self.own_jobs(is_all=is_all))
-            case _:
-                raise Malformed("malformed job list request")
+    def answer(self, peer: NodeIdentity, request: JobListRequest) -> JobList:
+        """Serve this node's job list to a peer."""
+        return JobList.of(*self.own_jobs(is_all=request.is_all, job_id=request.job_id))
 
     def own_jobs(self, *, is_all: bool, job_id: str = "") -> tuple[list[ListedJob], int]:
         """Return this node's jobs, and the number omitted because of the size limit."""
@@ -276,15 +266,12 @@ class JobLister:
         is_discovering = self.is_discovering()
         others = [peer for peer in self.peers.others() if rack in ("", peer.rack)]
         others.sort(key=lambda peer: (peer.name, peer.node_id))
-        results = await ask_peers(
+        results = await LISTING.ask_each(
             self.peers,
             others,
-            LISTING,
-            encode_document((_FORMAT, is_all, job_id) if job_id else (_FORMAT, is_all)),
-            decode_job_list,
+            JobListRequest(is_all, job_id),
             node_seconds=NODE_SECONDS,
             all_seconds=ALL_SECONDS,
-            concurrency=CONCURRENT_REQUESTS_MAX,
         )
         for peer in others:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
@@ -292,12 +279,11 @@ class JobLister:
                     node=peer, error=str(result), is_slow=result.code == TIMED_OUT
                 )
             else:
-                peer_jobs, omitted_count = result
                 if not job_id:
-                    running = (job.job for job in peer_jobs if job.phase in LIVE_PHASES)
+                    running = (job.job for job in result.jobs if job.phase in LIVE_PHASES)
                     self._seen_running[peer.node_id] = frozenset(running)
                 jobs_by_node[peer.node_id] = NodeJobs(
-                    node=peer, jobs=tuple(peer_jobs), more_count=omitted_count
+                    node=peer, jobs=result.jobs, more_count=result.more_count
                 )
 
         # A node that counts as failed may still answer. If it does, its own list replaces the
@@ -353,21 +339,15 @@ class JobLister:
         failed = [
             replace(peer, is_live=True) for peer in peers if not (peer.is_live or peer.has_left)
         ]
-        results = await ask_peers(
-            self.peers,
-            failed,
-            LISTING,
-            encode_document((_FORMAT, is_all)),
-            decode_job_list,
-            all_seconds=_FAILED_SECONDS,
+        results = await LISTING.ask_each(
+            self.peers, failed, JobListRequest(is_all), all_seconds=_FAILED_SECONDS
         )
         listings = {}
         for peer in failed:
             result = results[peer.node_id]
             if not isinstance(result, PeerRequestFailed):
-                jobs, more_count = result
                 listings[peer.node_id] = NodeJobs(
-                    node=peer, jobs=tuple(jobs), more_count=more_count
+                    node=peer, jobs=result.jobs, more_count=result.more_count
                 )
         return listings
 

@@ -11,17 +11,16 @@ from typing import Annotated
 import msgspec
 
 from cluster.base.ids import NodeId
-from cluster.migration.messages import printable
+from cluster.base.rows import printable
 from esnode.base.times import utc_text
-from esnode.federation.fanout import ask_all
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json, as_text
 from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.jobs.model.job import Job
 from esnode.model.documents.jobs import JobLocation, JobLocations
 from esnode.model.job_states import Phase
 from esnode.model.routes.jobs import LOCATE_JOB
 
-LOCATE = "job-locate"
-"""The RPC kind. The request is the search text, the response a JSON list of `JobRecord`."""
 MATCHES_MAX = 50
 
 
@@ -42,6 +41,10 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
     is_recovered: bool = False
     """The job arrived from a node that was declared powered off."""
     user: str = ""
+
+
+LOCATE = Call("job-locate", as_text(), as_json(list[JobRecord]))
+"""The request is the search text."""
 
 
 def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
@@ -84,9 +87,7 @@ async def locate(
 ) -> JobLocations:
     """Search every node; the document also names the nodes that did not respond."""
     matches = [(own, record) for record in matching(jobs, text)]
-    replies, unreachable = await ask_all(
-        peers, peers.others(), LOCATE, text.encode(errors="replace"), list[JobRecord]
-    )
+    replies, unreachable = await LOCATE.ask_all(peers, peers.others(), text)
     matches += [(peer, record) for peer, records in replies for record in records[:MATCHES_MAX]]
     return {
         "schema": LOCATE_JOB.schema,
@@ -103,7 +104,7 @@ async def locate(
 
 async def find_name(peers: MigrationPeers, job_id: str) -> str:
     """Return the name of a job on another node; empty if no peer knows it."""
-    replies, _ = await ask_all(peers, peers.others(), LOCATE, job_id.encode(), list[JobRecord])
+    replies, _ = await LOCATE.ask_all(peers, peers.others(), job_id)
     return next(
         (printable(job.name) for _, jobs in replies for job in jobs if job.id == job_id), ""
     )

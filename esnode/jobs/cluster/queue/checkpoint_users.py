@@ -4,13 +4,11 @@ The runs of a sweep start in one directory. With one `--checkpoint`, a later run
 an earlier run's files, and succeed with a wrong result.
 """
 
-from collections.abc import Iterable
-
 import msgspec
 
-from cluster.base.errors import Malformed
 from cluster.identity.chains import NodeIdentity
-from esnode.federation.fanout import ask_peers, json_parts
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json
 from esnode.federation.peers import MigrationPeers
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.conflicts import checkpoint_directory, job_with_checkpoint
@@ -18,7 +16,6 @@ from esnode.jobs.model.ids import is_job_id
 from esnode.jobs.model.job import Owner
 from esnode.jobs.model.spec import JobSpec
 
-CHECKPOINT_USER_RPC = "job-checkpoint-user/1"
 _NODE_SECONDS = 2.0
 _ALL_SECONDS = 4.0
 
@@ -32,6 +29,9 @@ class _Response(msgspec.Struct, frozen=True):
     job: str = ""
 
 
+CHECKPOINT_USER = Call("job-checkpoint-user/1", as_json(_Request), as_json(_Response))
+
+
 class CheckpointUsers:
     """Both sides of the request. A peer that does not answer counts as having no such job."""
 
@@ -39,24 +39,16 @@ class CheckpointUsers:
         self._work = work
         self._peers = peers
 
-    async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        """Serve a peer's request. Raises `Malformed`."""
-        try:
-            request = msgspec.json.decode(body, type=_Request)
-        except (msgspec.DecodeError, ValueError, RecursionError):
-            raise Malformed("malformed request for a checkpoint's job") from None
-        return json_parts(
-            _Response(job_with_checkpoint(self._work.job_table, request.directory, request.uid))
-        )
+    def answer(self, peer: NodeIdentity, request: _Request) -> _Response:
+        """Serve a peer's request."""
+        return _Response(job_with_checkpoint(self._work.job_table, request.directory, request.uid))
 
     async def find_on_peers(self, spec: JobSpec, owner: Owner) -> str:
         """Return the ID of a peer's job with the same checkpoint directory; empty if none."""
-        replies = await ask_peers(
+        replies = await CHECKPOINT_USER.ask_each(
             self._peers,
             self._peers.others(),
-            CHECKPOINT_USER_RPC,
-            msgspec.json.encode(_Request(checkpoint_directory(spec), owner.uid)),
-            msgspec.json.Decoder(_Response).decode,
+            _Request(checkpoint_directory(spec), owner.uid),
             node_seconds=_NODE_SECONDS,
             all_seconds=_ALL_SECONDS,
         )

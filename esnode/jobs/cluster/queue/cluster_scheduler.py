@@ -17,7 +17,7 @@ import os
 import random
 import re
 import textwrap
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from dataclasses import field
 
 import structlog
@@ -43,8 +43,7 @@ from esnode.jobs.cluster.queue.node_selection import (
 )
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
-from esnode.jobs.migration.job_wire import encode_owner
-from esnode.jobs.migration.machine_wire import decode_machine
+from esnode.jobs.migration.machine_wire import CAPACITY
 from esnode.jobs.migration.outbound_manager import OutboundManager
 from esnode.jobs.migration.replicas import original_of
 from esnode.jobs.model.ids import JobId
@@ -55,6 +54,7 @@ from esnode.jobs.placement.learned_curves import LearnedCurves
 from esnode.jobs.placement.local_scheduler import LocalScheduler
 from esnode.jobs.placement.machine import resource_request_of
 from esnode.jobs.placement.requirements import is_selected
+from esnode.jobs.placement.rules.filters import BusyGpus
 from esnode.jobs.placement.rules.machine import NodeCapacity
 from esnode.jobs.placement.rules.patience import NodeSpeed, is_patient
 from esnode.jobs.placement.rules.queue_report import NODES_MAX
@@ -63,11 +63,9 @@ from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.sharing import SHARED_JOBS_MAX
 from esnode.jobs.process.runnable import needed_marker
 from esnode.model.job_states import Phase
-from esnode.model.uncoded_text import allocated_gpu_count, is_busy_refusal
 
 log = structlog.get_logger("esnode.jobs")
 
-CAPACITY_RPC = "machine"
 """The peer RPC kind."""
 SEARCHING = "checking other nodes for a better placement"
 POLL_SECONDS = 1.0
@@ -148,12 +146,15 @@ def _why_skipped(peer: PeerNode) -> str:
     return ""
 
 
-def describe_full_nodes(reasons: Mapping[str, str]) -> str:
-    """Sum up several nodes whose GPUs are all allocated; empty if any has another reason."""
-    counts = [allocated_gpu_count(reason) for reason in reasons.values()]
-    if len(counts) < 2 or None in counts:
+def describe_full_nodes(reasons: Mapping[str, str], busy: Mapping[str, BusyGpus]) -> str:
+    """Sum up several nodes whose GPUs are all allocated; empty if any has another reason.
+
+    `reasons` has each node's reason, and `busy` the GPU counts of those that mean a busy node.
+    """
+    full = [gpus for gpus in map(busy.get, reasons.values()) if gpus and not gpus.free_count]
+    if len(reasons) < 2 or len(full) < len(reasons):
         return ""
-    return f"all {sum(filter(None, counts))} GPUs of {len(counts)} nodes are allocated"
+    return f"all {sum(gpus.total_count for gpus in full)} GPUs of {len(full)} nodes are allocated"
 
 
 def _can_use_any_gpu(job: Job) -> bool:
@@ -164,13 +165,13 @@ def _can_use_any_gpu(job: Job) -> bool:
     return not (spec.gpu_models or spec.gpu_memory_bytes)
 
 
-def summarize_refusals(reasons: Mapping[str, str]) -> str:
+def summarize_refusals(reasons: Mapping[str, str], busy_reasons: Container[str]) -> str:
     """Join the reasons for which nodes cannot start a job, by node name, into one line.
 
     Busy nodes name their own jobs, so each would count as a reason of its own. They are summed up
     last, because a listing cuts the line and the other reasons are those that an operator can fix.
     """
-    busy = {name: reason for name, reason in reasons.items() if is_busy_refusal(reason)}
+    busy = {name: reason for name, reason in reasons.items() if reason in busy_reasons}
     others = {
         name: brief_reason(name, reason) for name, reason in reasons.items() if name not in busy
     }
@@ -280,7 +281,11 @@ class ClusterScheduler:
             return reason
         # A job far back in the queue makes no search, and this node's GPUs are not its only ones.
         is_waiting = self.queue.peers and not self.queue.is_starting(job.id)
-        if is_waiting and _can_use_any_gpu(job) and is_busy_refusal(local_reason):
+        if (
+            is_waiting
+            and _can_use_any_gpu(job)
+            and local_reason in self.local_scheduler.busy_reasons
+        ):
             return f"waiting for its turn, with {self.queue.describe_free_gpus()}"
         return ""
 
@@ -338,7 +343,10 @@ class ClusterScheduler:
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
         unasked_count = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
         unasked = f"other nodes, full or not asked: {unasked_count}" if unasked_count else ""
-        summary = describe_full_nodes(reasons) or summarize_refusals(reasons)
+        busy = self.local_scheduler.busy_reasons | {
+            option.reason: option.busy for option in search.options if option.busy
+        }
+        summary = describe_full_nodes(reasons, busy) or summarize_refusals(reasons, busy)
         return "; ".join(filter(None, (summary, unasked))) or "the nodes are full"
 
     def wake(self) -> None:
@@ -820,7 +828,7 @@ class ClusterScheduler:
         return not migration.departure.is_over
 
     async def _ask_all(self, peers: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
-        request = encode_owner(owner)
+        request = CAPACITY.request.encode(owner)
         oldest = self.clock() - STALE_SECONDS
         capacities = {
             peer.node_id: cached[1]
@@ -828,15 +836,12 @@ class ClusterScheduler:
             if (cached := self._capacity_cache.get((peer.node_id, request))) and cached[0] > oldest
         }
         due = [peer for peer in peers if peer.node_id not in capacities]
-        results = await ask_peers(
-            self.peers,
-            due,
-            CAPACITY_RPC,
-            request,
-            lambda reply: (self.clock(), decode_machine(reply)),
-            all_seconds=ASK_SECONDS,
-            concurrency=len(due),
-        )
+
+        async def ask(node: NodeId) -> tuple[float, NodeCapacity]:
+            capacity = await CAPACITY.ask(self.peers, node, owner)
+            return self.clock(), capacity
+
+        results = await ask_peers(due, ask, all_seconds=ASK_SECONDS, concurrency=len(due))
         for peer in due:
             result = results[peer.node_id]
             if isinstance(result, PeerRequestFailed):

@@ -6,7 +6,7 @@ leaving it in the queue without an explanation.
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
 from typing import TYPE_CHECKING
 
@@ -18,8 +18,10 @@ from cluster.identity.chains import NodeIdentity
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.host_names import host_name_hint
 from esnode.base.user_checks import check_user_files, files_deadline
+from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, UNSUPPORTED, ask_peers, json_parts
+from esnode.federation.codecs import BYTES, as_json
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, UNSUPPORTED
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.migration.admission import FILES_SECONDS, JobAdmission
 from esnode.jobs.migration.job_wire import (
@@ -37,7 +39,6 @@ from esnode.jobs.process.project_access import why_other_folder
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
 
-FEASIBILITY_RPC = "job-check/1"
 _CACHE_SECONDS = 25.0
 _NODE_SECONDS = 2.0
 """Below `FILES_SECONDS`, so that a hung user lookup counts as no answer, not as a refusal."""
@@ -55,6 +56,10 @@ class _Verdict(msgspec.Struct, frozen=True):
     reason: str = ""
     is_certain: bool = True
     """False if the reason may be temporary, so that the node counts as unknown."""
+
+
+FEASIBILITY = Call("job-check/1", BYTES, as_json(_Verdict))
+"""The request is the encoded job."""
 
 
 class _NoVerdict(_Verdict, frozen=True):
@@ -120,16 +125,16 @@ class FeasibilityChecker:
         self._is_sending = is_sending
         self._cache: dict[tuple[NodeId, bytes], tuple[float, _Verdict]] = {}
 
-    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+    async def answer(self, peer: NodeIdentity, request: bytes) -> _Verdict:
         """Serve a peer's request. Raises `Malformed`."""
         job = decode_job(request)
         await self._admission.resolve_user(job.owner.uid)
         if refusal := self._admission.why_not_as(job.owner):
-            return json_parts(_Verdict(refusal))
+            return _Verdict(refusal)
         verdict = await self._own_verdict(job.spec, job.paths)
         if not verdict.reason:
             verdict = await _compare_files(job)
-        return json_parts(verdict)
+        return verdict
 
     async def check(
         self,
@@ -225,12 +230,10 @@ class FeasibilityChecker:
             for peer in peers
             if peer.why_unsupported
         }
-        replies = await ask_peers(
+        replies = await FEASIBILITY.ask_each(
             self._peers,
             [peer for peer in peers if peer.node_id not in verdicts],
-            FEASIBILITY_RPC,
             request,
-            msgspec.json.Decoder(_Verdict).decode,
             node_seconds=_NODE_SECONDS,
         )
         for node_id, reply in replies.items():

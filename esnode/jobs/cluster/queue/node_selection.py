@@ -11,7 +11,7 @@ from itertools import islice, zip_longest
 from cluster.base.structs import dataclass, replace
 from esnode.federation.peers import PeerNode
 from esnode.jobs.placement.rules.decide import explain_places
-from esnode.jobs.placement.rules.filters import can_join, fit, gpu_refusal, usable_gpus
+from esnode.jobs.placement.rules.filters import BusyGpus, can_join, fit, gpu_refusal, usable_gpus
 from esnode.jobs.placement.rules.machine import NodeCapacity, release
 from esnode.jobs.placement.rules.patience import NodeSpeed, best_speed, worth_taking
 from esnode.jobs.placement.rules.request import ResourceRequest
@@ -36,6 +36,8 @@ class NodeOption:
     score: float | None
     """None if the job does not fit; see `reason`."""
     reason: str = ""
+    busy: BusyGpus | None = None
+    """Set if the only reason is that other jobs hold the GPUs."""
     terms: tuple[TermRow, ...] = ()
     """The components of the score, for `esnode job explain`."""
     has_shared_gpu: bool = False
@@ -125,11 +127,14 @@ def rank(
             name=machine.shown,
             is_own=machine.node == own_node,
             score=scores.get(machine.node),
-            reason="" if machine.node in scores else _why_not(need, machine),
             terms=tuple(terms.get(machine.node, ())),
             has_shared_gpu=machine.node in scores and can_join(need, machine),
         )
         for machine in machines
+    ]
+    options = [
+        _with_refusal(option, need, machine) if option.score is None else option
+        for option, machine in zip(options, machines, strict=True)
     ]
     return sorted(options, key=_order)
 
@@ -231,9 +236,14 @@ def _order(option: NodeOption) -> tuple[bool, bool, float, bool, str]:
     return option.score is None, not option.has_shared_gpu, -score, not option.is_own, option.node
 
 
-def _why_not(request: ResourceRequest, machine: NodeCapacity) -> str:
+def _with_refusal(
+    option: NodeOption, request: ResourceRequest, machine: NodeCapacity
+) -> NodeOption:
     refusals = fit(request, machine).refusals
-    return "; ".join(refusal.line for refusal in refusals) or "capacity is reserved for other jobs"
+    reason = (
+        "; ".join(refusal.line for refusal in refusals) or "capacity is reserved for other jobs"
+    )
+    return replace(option, reason=reason, busy=refusals[0].busy if len(refusals) == 1 else None)
 
 
 def free_gpus(one: PeerNode) -> int | None:

@@ -5,7 +5,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
-from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
 from esnode.jobs.model.records import Result
 from esnode.model.job_states import OWNED_PHASES, Phase
 

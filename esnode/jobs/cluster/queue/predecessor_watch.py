@@ -27,7 +27,8 @@ from esnode.jobs.cluster.queue.predecessor_outcomes import (
     finding_of,
     owner_of,
 )
-from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor, PeerJobRecord
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
+from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId

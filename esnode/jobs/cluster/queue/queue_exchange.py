@@ -11,17 +11,18 @@ A cluster without waiting jobs therefore sends nothing, and a queue that stands 
 
 import math
 import secrets
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 
 import structlog
 import trio
 
-from cluster.base.errors import Malformed, PeerFault
-from cluster.base.ids import WORK, NodeId
+from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from esnode.base.beat import until_snapshot
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queue.silent_jobs import SilentJobs
 from esnode.jobs.manager import WorkloadManager
@@ -36,14 +37,12 @@ from esnode.jobs.placement.rules.queue_report import (
     Hold,
     QueueReport,
     Version,
-    decode_report,
-    encode_report,
 )
 from esnode.model.job_states import Phase
 
 log = structlog.get_logger("esnode.jobs")
 
-QUEUE_RPC = "job-queue/1"
+QUEUE = Call("job-queue/1", as_json(Envelope), as_json(Envelope), needs_work_role=True)
 ASKING = "checking the queues of other nodes"
 _FIRST_ANSWER_SECONDS = 1.5
 """How long a new queue waits for the peers' reports."""
@@ -183,12 +182,10 @@ class QueueExchange:
         reports = (link.report for link in self._links.values() if link.report)
         return [group for report in reports for group in report.groups]
 
-    async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        """Serve a peer's request. Raises `PeerFault` or `Malformed`."""
-        if WORK not in peer.roles:
-            raise PeerFault("the node's certificate does not allow it to run jobs")
+    def answer(self, peer: NodeIdentity, envelope: Envelope) -> Envelope:
+        """Serve a peer's request."""
         link = self._links.setdefault(peer.node_id, _Link())
-        self._receive(link, decode_report(body))
+        self._receive(link, envelope)
         link.not_before = -math.inf
         self._refresh()
         if peer.node_id not in self._links:  # not a partner, so its report is not kept
@@ -196,7 +193,7 @@ class QueueExchange:
         reply = self._envelope_for(peer.node_id, link)
         link.delivered = self._version
         self.wake()
-        return [reply]
+        return reply
 
     async def run(self) -> None:
         """Exchange reports until cancelled."""
@@ -321,21 +318,21 @@ class QueueExchange:
         is_unknown = link.delivered is None or not self._is_current(link)
         return self._waiting_since is not None and (is_old or is_unknown)
 
-    def _envelope_for(self, node_id: NodeId, link: _Link) -> bytes:
+    def _envelope_for(self, node_id: NodeId, link: _Link) -> Envelope:
         report = None if link.delivered == self._version else self._report
         link.held_there = self.scheduler.queue.holds_on(node_id.hex())
-        return encode_report(Envelope(self._version, link.version, report, link.held_there))
+        return Envelope(self._version, link.version, report, link.held_there)
 
     async def _exchange(self, peer: PeerNode, link: _Link) -> None:
         try:
             with trio.fail_after(_ANSWER_SECONDS):
-                reply = await self.peers.ask(
-                    peer.node_id, QUEUE_RPC, self._envelope_for(peer.node_id, link)
+                reply = await QUEUE.ask(
+                    self.peers, peer.node_id, self._envelope_for(peer.node_id, link)
                 )
-            self._receive(link, decode_report(reply))
+            self._receive(link, reply)
             if link.delivered is None:  # the peer does not count this node among its partners yet
                 link.not_before = self.clock() + _POLL_SECONDS
-        except (PeerRequestFailed, Malformed, trio.TooSlowError) as error:
+        except (PeerRequestFailed, trio.TooSlowError) as error:
             log.debug("queue_unknown", node=peer.name, detail=str(error))
             is_refused = isinstance(error, PeerRequestFailed) and error.is_refused
             link.has_failed = True

@@ -31,13 +31,12 @@ from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery import backup_store
 from esnode.jobs.cluster.recovery.backups import (
-    BACKUP_RPC,
+    BACKUP,
+    CLOSINGS,
     CLOSINGS_MAX,
-    CLOSINGS_RPC,
     STOPPED_ACCEPTED,
     JobBackup,
     backup_of,
-    encode_backup,
     public_refusal,
     stop_time,
     stopped_state,
@@ -290,10 +289,10 @@ class BackupSender:
             return
         for first in range(0, len(closings), CLOSINGS_MAX):
             batch = closings[first : first + CLOSINGS_MAX]
-            body = msgspec.json.encode([closing.record for closing in batch])
-            refusal = b"no answer"
+            records = [closing.record for closing in batch]
+            refusal = "no answer"
             with trio.move_on_after(_PEER_SECONDS), suppress(PeerRequestFailed):
-                refusal = await self.peers.ask(node, CLOSINGS_RPC, body)
+                refusal = await CLOSINGS.ask(self.peers, node, records)
             if refusal:
                 self._unbatched_until[node] = trio.current_time() + _AVOID_SECONDS
                 return
@@ -608,11 +607,10 @@ class BackupSender:
 
     async def _request(self, node: NodeId, backup: JobBackup, *, is_probe: bool = False) -> str:
         """Return why a peer did not accept a backup; empty if it did."""
-        body = encode_backup(backup, is_probe=is_probe)
         refusal = "no answer"
         with trio.move_on_after(_PEER_SECONDS):
             try:
-                refusal = (await self.peers.ask(node, BACKUP_RPC, body)).decode(errors="replace")
+                refusal = await BACKUP.ask(self.peers, node, (backup, is_probe))
             except PeerRequestFailed as failed:
                 refusal = _UNSUPPORTED if failed.is_refused else refusal
         if backup.stopped_state and not refusal:  # the peer saw only a closing record

@@ -14,14 +14,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 from pathlib import Path
 
-import msgspec
 import structlog
 import trio
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.files import CredentialsError, atomic_write, replace_file, sync_folder
-from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
+from cluster.identity.chains import NodeIdentity
 from esnode.base.beat import next_snapshot
 from esnode.base.thread_pools import thread_pool
 from esnode.federation.peers import PeerNode, PeerRequestFailed
@@ -37,7 +36,8 @@ from esnode.jobs.cluster.recovery.backups import (
     stop_time,
 )
 from esnode.jobs.cluster.recovery.outdated import ALREADY_ENDED
-from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor, PeerJobRecord
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
+from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
 from esnode.jobs.cluster.recovery.sent_jobs import archive_sent_jobs
 from esnode.jobs.migration.admission import JobAdmission
 from esnode.jobs.migration.job_wire import JobTooLarge, encode_job
@@ -116,68 +116,66 @@ class BackupStore:
                         await archive_sent_jobs(self.ownership, self.latest)
                 await next_snapshot(_APPEARANCE_SECONDS)
 
-    async def answer(self, sender: NodeId, body: bytes) -> bytes:
+    async def answer(self, peer: NodeIdentity, request: tuple[JobBackup, bool]) -> str:
         """Persist a peer's backup; return why it is refused. Raises `PeerFault`.
 
         The response that accepts a backup is empty, or `STOPPED_ACCEPTED` for a stopped backup.
         """
-        backup, is_probe = decode_backup(body)
+        backup, is_probe = request
+        sender = peer.node_id
         if backup.node != sender.hex():
             raise PeerFault("a node can back up only its own jobs")
         if not self.loaded.is_set():
-            return b"its agent is starting"
+            return "its agent is starting"
 
         stored = self._backups.get(backup.job, {}).get(backup.node)
         is_overruled = stored is not None and stored.version > backup.version
         if stored and is_overruled and (backup.stopped_state or _reopens(backup, stored)):
-            return ALREADY_ENDED.encode()
+            return ALREADY_ENDED
         accepted = STOPPED_ACCEPTED if backup.stopped_state else ""
         # A probe only asks whether this node could run the owner's jobs. Nothing is stored.
         if is_probe:
             await self.admission.resolve_user(backup.uid)
             owner = Owner(uid=backup.uid, gid=0, user=backup.user)
-            return (self.admission.why_not_as(owner) or accepted).encode()
+            return self.admission.why_not_as(owner) or accepted
         # Hold a spec only if this node could run the job.
         if backup.work:
             await self.admission.check_files(backup.work)
             if refusal := self.admission.why_never(sender, backup.work):
-                return public_refusal(refusal).encode()
+                return public_refusal(refusal)
 
         if backup.stopped_state:
             is_new = stored is None or not stored.stopped_state
             if is_new and not await self._make_room(backup):
                 if backup.work:
                     limit = STOPPED_PER_NODE_MAX
-                    return f"it already holds {limit} stopped jobs of this node".encode()
+                    return f"it already holds {limit} stopped jobs of this node"
                 # The job's end must be recorded even so, or a recovery would start the job.
                 backup = backup.closed()
                 accepted = ""
         elif (
             backup.job not in self._backups and self._open_count(backup.node) >= _OPEN_PER_NODE_MAX
         ):
-            return f"it already holds {_OPEN_PER_NODE_MAX} backups of this node".encode()
+            return f"it already holds {_OPEN_PER_NODE_MAX} backups of this node"
         if backup.is_closed and self._is_reclaimed(backup):
-            return b""  # the old node gave the job up, and the new node may still need the spec
+            return ""  # the old node gave the job up, and the new node may still need the spec
         try:
             await self._put(backup)
         except (CredentialsError, OSError) as error:
             log.warning("job_backup_not_stored", job=backup.job, detail=str(error))
-            return b"it cannot write the backup"
-        return accepted.encode()
+            return "it cannot write the backup"
+        return accepted
 
-    async def answer_closings(self, sender: NodeId, body: bytes) -> bytes:
+    async def answer_closings(self, peer: NodeIdentity, records: list[JobBackup]) -> str:
         """Persist the ends of many jobs; return why not, if so. Raises `PeerFault`."""
-        try:
-            records = msgspec.json.decode(body, type=list[JobBackup])
-        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-            raise PeerFault(f"malformed closing records: {str(error)[:200]}") from None
+        sender = peer.node_id
         if len(records) > CLOSINGS_MAX or any(record.node != sender.hex() for record in records):
             raise PeerFault(f"a node can close only its own jobs, {CLOSINGS_MAX} at a time")
         async with self._writing:
             closed = []
             for record in records:
                 if (stored := self._backups.get(record.job, {}).get(record.node)) is None:
-                    return b"it lacks one of the backups"
+                    return "it lacks one of the backups"
                 if not self._is_reclaimed(record):  # as in `answer`
                     closed.append(merged(stored, record.closed(is_final=True)))
             files = {self._path(backup): encode_backup(backup) for backup in closed}
@@ -185,10 +183,10 @@ class BackupStore:
                 with trio.CancelScope(shield=True):
                     await trio.to_thread.run_sync(_write_all, self._folder, files)
             except (CredentialsError, OSError):  # each job's own request logs the cause
-                return b"it cannot write the backups"
+                return "it cannot write the backups"
             for backup in closed:
                 self._backups[backup.job] = self._backups.pop(backup.job) | {backup.node: backup}
-        return b""
+        return ""
 
     def keep_migrated(self, job_id: JobId) -> None:
         """Back up a job that has just left this node, so that its destination need not wait."""

@@ -18,9 +18,12 @@ import msgspec
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.rows import printable
 from cluster.base.structs import replace
-from cluster.migration.messages import REASON_CHARACTERS_MAX, WORK_BYTES_MAX, printable
+from cluster.migration.messages import REASON_CHARACTERS_MAX, WORK_BYTES_MAX
 from cluster.migration.ownership import EPOCH_MAX
+from esnode.federation.calls import Call
+from esnode.federation.codecs import Codec, as_json, as_text
 from esnode.jobs.migration.job_wire import decode_job
 from esnode.jobs.model.caller import update_count
 from esnode.jobs.model.crashes import CRASHES_MAX, HELD_AFTER_CRASHES
@@ -40,11 +43,7 @@ from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.model.job_states import Phase
 
-CLOSINGS_RPC = "job-closings/1"
-"""Many final closing records at once, as a JSON list."""
 CLOSINGS_MAX = 100
-BACKUP_RPC = "job-backup"
-"""The RPC kind. The request is an encoded backup; the response is a refusal, or empty."""
 STOPPED_ACCEPTED = "stopped job accepted"
 """The response that accepts a stopped backup. An older agent responds as to a closing record."""
 StoppedState = Literal["", "stopping", "stopped", "interrupted", "failed"]
@@ -224,6 +223,17 @@ def decode_backup(data: bytes) -> tuple[JobBackup, bool]:
             return msgspec.structs.replace(backup, work=work), is_probe
         case _:
             raise Malformed("unsupported job backup format")
+
+
+BACKUP: Call[tuple[JobBackup, bool], str] = Call(
+    "job-backup",
+    Codec(lambda request: encode_backup(request[0], is_probe=request[1]), decode_backup),
+    as_text(),
+    needs_work_role=True,
+)
+"""The request is a backup, and whether it is a probe. The reply is a refusal, or empty."""
+CLOSINGS = Call("job-closings/1", as_json(list[JobBackup]), as_text(), needs_work_role=True)
+"""Many final closing records at once. The reply is a refusal, or empty."""
 
 
 def public_refusal(refusal: str) -> str:

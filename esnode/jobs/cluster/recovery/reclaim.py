@@ -23,22 +23,27 @@ from pathlib import Path
 import structlog
 import trio
 
-from cluster.base.codec import Value, decode_document, encode_document
 from cluster.base.durable import StorageError
-from cluster.base.errors import Malformed
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.ids import NodeId
+from cluster.base.rows import printable
 from cluster.base.structs import dataclass, replace
+from cluster.identity.chains import NodeIdentity
 from cluster.migration.cancellation import is_cancellation
 from cluster.migration.commands import Reclaim
-from cluster.migration.messages import REASON_CHARACTERS_MAX, printable
-from cluster.migration.ownership import read_epoch, read_job
+from cluster.migration.messages import REASON_CHARACTERS_MAX
 from esnode.base.beat import next_snapshot
 from esnode.base.thread_pools import thread_pool
-from esnode.federation.fanout import ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery.backups import JobBackup, recovery_records
 from esnode.jobs.cluster.recovery.outdated import OUTDATED_JOURNAL
+from esnode.jobs.cluster.recovery.ownership_wire import (
+    ASKED_JOBS_MAX,
+    OWNERSHIP,
+    OwnershipReply,
+    OwnershipRequest,
+    PeerJobRecord,
+)
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
@@ -48,48 +53,12 @@ from esnode.model.uncoded_text import is_limit_reason
 
 log = structlog.get_logger("esnode.jobs")
 
-OWNERSHIP_RPC = "job-standing"
-"""The peer RPC kind."""
 POLL_SECONDS = 1.0
 RECORD_SECONDS = 120.0
 """How long to wait for a reported reclaim record; operator logs sync every 20 s."""
-ASKED_JOBS_MAX = 200
-"""Jobs per request."""
 BOOT = "boot"
 """File in the jobs directory with the boot id at which ownership was last confirmed."""
-_FORMAT = 1
 _RETRY_SECONDS_MAX = 30.0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PeerJobRecord:
-    """One node's record of a job."""
-
-    job: str
-    epoch: int
-    phase: str
-    reclaimed_epoch: int
-    """From that node's operator log; 0 if not reclaimed."""
-    to_node: str = ""
-    """Id of the next destination; empty if there is none."""
-    result: str = ""
-    reason: str = ""
-    """Included only in single-job queries."""
-    reclaimed_to: str = ""
-    """Id of the node that the reclaim names; empty if there is none."""
-    is_busy: bool = False
-    """The node is taking the job, or is still killing a superseded copy."""
-    is_cancelled: bool = False
-    is_final: bool = False
-    """The job has ended without success, and cannot be resumed."""
-    is_at_limit: bool = False
-    """The agent has stopped the job at its time or memory limit, and will not start it again."""
-
-    @property
-    def is_closed(self) -> bool:
-        """Whether the job has ended in a way after which no other node needs its spec."""
-        is_over = self.result == Result.SUCCEEDED or self.is_cancelled or self.is_final
-        return self.phase == Phase.ENDED and is_over
 
 
 def has_superseded(record: PeerJobRecord, command: Reclaim) -> bool:
@@ -193,43 +162,43 @@ class OwnershipMonitor:
             if self._jobs_at_startup is None or job.id in self._jobs_at_startup
         } | reclaimed
 
-    def answer(self, body: bytes) -> bytes:
-        """Serve this node's records of the requested jobs. Raises `Malformed`."""
-        match decode_document(body):
-            case (1, tuple(jobs)) if len(jobs) <= ASKED_JOBS_MAX:
-                names = [read_job(job) for job in jobs if isinstance(job, str)]
-            case _:
-                raise Malformed("malformed job ownership request")
-        return encode_document((_FORMAT, self._rows(names)))
+    def answer(self, peer: NodeIdentity, request: OwnershipRequest) -> OwnershipReply:
+        """Serve this node's records of the requested jobs."""
+        return OwnershipReply(self.own_records(request.jobs))
 
     def own_records(self, jobs: Sequence[str]) -> list[PeerJobRecord]:
         """Return this node's records of the jobs, also outside a cluster."""
-        return list(map(_read_row, self._rows(jobs)))
+        # The reasons of many jobs would overflow a response.
+        records = (self._record_of(job, with_reason=len(jobs) == 1) for job in jobs)
+        return [record for record in records if record is not None]
 
-    def _rows(self, names: Sequence[str]) -> tuple[Value, ...]:
-        reclaimed = self.peers.operator_commands().reclaimed
-        rows: list[Value] = []
-        for name in names:
-            job = self.work.job_table.get(JobId(name))
-            command = reclaimed.get(name)
-            if job is not None or command is not None:
-                epoch = 0 if job is None else job.epoch
-                phase = "" if job is None else str(job.phase)
-                reclaimed_epoch = 0 if command is None else command.epoch
-                outcome = _outcome(job, len(names) == 1)
-                more: tuple[str | bool, ...] = (
-                    () if command is None else (command.to_node.hex(), self._is_busy(name, job))
-                )
-                if job is not None and job.is_cancelled:
-                    more = (*(more or ("", False)), True)
-                elif job is not None and _is_stopped_for_good(job):
-                    more = (*(more or ("", False)), False, True)
-                elif (
-                    job is not None and job.result is Result.STOPPED and is_limit_reason(job.reason)
-                ):
-                    more = (*(more or ("", False)), False, False, True)
-                rows.append((name, epoch, phase, reclaimed_epoch, *outcome, *more))
-        return tuple(rows)
+    def _record_of(self, name: str, *, with_reason: bool) -> PeerJobRecord | None:
+        job = self.work.job_table.get(JobId(name))
+        command = self.peers.operator_commands().reclaimed.get(name)
+        if job is None and command is None:
+            return None
+        record = PeerJobRecord(
+            job=name,
+            epoch=0,
+            phase="",
+            reclaimed_epoch=0 if command is None else command.epoch,
+            reclaimed_to="" if command is None else command.to_node.hex(),
+            is_busy=command is not None and self._is_busy(name, job),
+        )
+        if job is None:
+            return record
+        is_stopped = job.result is Result.STOPPED and job.is_resumable
+        return replace(
+            record,
+            epoch=job.epoch,
+            phase=str(job.phase),
+            to_node=job.to_node,
+            result="" if job.result is None else str(job.result),
+            reason=printable(job.public_reason[:REASON_CHARACTERS_MAX]) if with_reason else "",
+            is_cancelled=job.is_cancelled,
+            is_final=not job.is_cancelled and _is_stopped_for_good(job),
+            is_at_limit=is_stopped and is_limit_reason(job.reason),
+        )
 
     def _is_busy(self, name: str, job: Job | None) -> bool:
         if name in self._busy or (job is not None and job.id in self.work.runners):
@@ -246,26 +215,22 @@ class OwnershipMonitor:
             node: {} for node in (*own, *(peer.node_id for peer in peers))
         }
         for first in range(0, len(jobs), ASKED_JOBS_MAX):
-            body = encode_document((_FORMAT, tuple(jobs[first : first + ASKED_JOBS_MAX])))
-            results = await ask_peers(self.peers, peers, OWNERSHIP_RPC, body, _read)
-            for node, rows in (results | dict.fromkeys(own, _read(self.answer(body)))).items():
-                if isinstance(rows, PeerRequestFailed):
-                    found[node] = rows
+            batch = jobs[first : first + ASKED_JOBS_MAX]
+            results = await OWNERSHIP.ask_each(self.peers, peers, OwnershipRequest(batch))
+            results |= dict.fromkeys(own, OwnershipReply(self.own_records(batch)))
+            for node, reply in results.items():
+                if isinstance(reply, PeerRequestFailed):
+                    found[node] = reply
                 elif isinstance(records := found[node], dict):
-                    records |= {row.job: row for row in rows}
+                    records |= {record.job: record for record in reply.records}
         return found
 
     async def ask(self, node: PeerNode, jobs: Sequence[JobId]) -> tuple[PeerJobRecord, ...]:
         """Fetch a peer's records of these jobs. Raises `PeerRequestFailed`."""
         records: list[PeerJobRecord] = []
         for first in range(0, len(jobs), ASKED_JOBS_MAX):
-            body = encode_document((_FORMAT, tuple(jobs[first : first + ASKED_JOBS_MAX])))
-            answer = await self.peers.ask(node.node_id, OWNERSHIP_RPC, body)
-            try:
-                records += _read(answer)
-            except Malformed as malformed:
-                line = f"invalid response from {node.name}: {malformed}"
-                raise PeerRequestFailed(line) from None
+            request = OwnershipRequest(jobs[first : first + ASKED_JOBS_MAX])
+            records += (await OWNERSHIP.ask(self.peers, node.node_id, request)).records
         return tuple(records)
 
     async def whereabouts(self, job: JobId) -> dict[NodeId, PeerJobRecord | str]:
@@ -273,13 +238,18 @@ class OwnershipMonitor:
         # A reclaim relies on silence, so ask every peer, even one declared failed, without haste.
         peers = [replace(peer, is_live=True) for peer in self.peers.others()]
         unknown = PeerJobRecord(job=job, epoch=0, phase="", reclaimed_epoch=0)
-        results = await ask_peers(
-            self.peers, peers, OWNERSHIP_RPC, encode_document((_FORMAT, (job,))),
-            lambda reply: next(iter(_read(reply)), unknown),
-            node_seconds=math.inf, all_seconds=math.inf, concurrency=len(peers),
-        )  # fmt: skip
+        results = await OWNERSHIP.ask_each(
+            self.peers,
+            peers,
+            OwnershipRequest([job]),
+            node_seconds=math.inf,
+            all_seconds=math.inf,
+            concurrency=len(peers),
+        )
         return {
-            node: str(result) if isinstance(result, PeerRequestFailed) else result
+            node: str(result)
+            if isinstance(result, PeerRequestFailed)
+            else next(iter(result.records), unknown)
             for node, result in sorted(results.items())
         }
 
@@ -487,57 +457,8 @@ def _is_stopped_for_good(job: Job) -> bool:
     return job.phase is Phase.ENDED and job.result is not Result.SUCCEEDED and not job.is_resumable
 
 
-def _outcome(job: Job | None, include_reason: bool) -> tuple[str, str, str]:
-    """Return destination, result and reason; reasons would overflow a multi-job response."""
-    if job is None:
-        return "", "", ""
-    reason = printable(job.public_reason[:REASON_CHARACTERS_MAX]) if include_reason else ""
-    return job.to_node, "" if job.result is None else str(job.result), reason
-
-
 def _read_stored_boot_id(path: Path) -> str:
     try:
         return path.read_text().strip()
     except (OSError, ValueError):
         return ""
-
-
-def _read(data: bytes) -> tuple[PeerJobRecord, ...]:
-    match decode_document(data):
-        case (1, tuple(rows)) if len(rows) <= ASKED_JOBS_MAX:
-            return tuple(map(_read_row, rows))
-        case _:
-            raise Malformed("malformed job ownership response")
-
-
-def _read_row(row: object) -> PeerJobRecord:
-    match row:
-        # `more` holds the optional fields: the destination, result and reason, and
-        # then the reclaim's target, `is_busy`, `is_cancelled`, `is_final` and `is_at_limit`.
-        case (str() as job, int() as epoch, str() as phase, int() as reclaimed_epoch, *more):
-            to_node, result, reason = _read_outcome(more)
-            return PeerJobRecord(
-                job=read_job(job),
-                epoch=read_epoch(epoch) if epoch else 0,
-                phase=phase if phase in [str(phase) for phase in Phase] else "",
-                reclaimed_epoch=read_epoch(reclaimed_epoch) if reclaimed_epoch else 0,
-                to_node=to_node,
-                result=result,
-                reason=reason,
-                reclaimed_to=more[3] if len(more) > 3 and isinstance(more[3], str) else "",
-                is_busy=len(more) > 4 and more[4] is True,
-                is_cancelled=len(more) > 5 and more[5] is True,
-                is_final=len(more) > 6 and more[6] is True,
-                is_at_limit=len(more) > 7 and more[7] is True,
-            )
-        case _:
-            raise Malformed("malformed job ownership entry")
-
-
-def _read_outcome(fields: Sequence[object]) -> tuple[str, str, str]:
-    match fields:
-        case [str() as to_node, str() as result, str() as reason, *_]:
-            known = result if result in [str(result) for result in Result] else ""
-            return to_node, known, printable(reason[:REASON_CHARACTERS_MAX])
-        case _:
-            return "", "", ""

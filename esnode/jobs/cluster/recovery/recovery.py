@@ -10,21 +10,21 @@ import contextlib
 import math
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 import trio
 
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.identity.chains import NodeIdentity
 from cluster.migration.cancellation import is_cancellation
 from cluster.migration.commands import Reclaim
 from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.base.user_folders import reach
-from esnode.federation.fanout import ask_peers, json_parts
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery.backup_store import BackupStore, sent_backup
 from esnode.jobs.cluster.recovery.backups import (
@@ -35,7 +35,7 @@ from esnode.jobs.cluster.recovery.backups import (
     restarts_by_itself,
     why_only_on,
 )
-from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
 from esnode.jobs.cluster.recovery.stranded import stranded_jobs
 from esnode.jobs.hook.esnode_hook import state_folder
 from esnode.jobs.migration.admission import FILES_SECONDS, JobAdmission
@@ -47,8 +47,6 @@ from esnode.model.documents.migrations import JobRecoveryPlan, RecoveryJob, Reco
 from esnode.model.job_states import OWNED_PHASES, Phase
 from esnode.model.routes.migration import RECOVERY_PLAN
 
-BACKUPS_RPC = "job-backups"
-"""The RPC kind. The request is a JSON `_Query`, and the response a list of `HeldBackup`."""
 _EPOCHS_AHEAD = 1000
 """Added to the highest known epoch, in case dead nodes migrated the job further."""
 
@@ -80,6 +78,9 @@ class HeldBackup(msgspec.Struct, frozen=True, kw_only=True):
     def refusal_text(self) -> str:
         """The refusal as the reason why the job cannot be recovered."""
         return f"the peer that has its backup cannot run it: {self.refusal}"
+
+
+BACKUPS = Call("job-backups", as_json(_Query), as_json(list[HeldBackup]))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -228,13 +229,9 @@ class RecoveryPlanner:
     recovered job on to another node.
     """
 
-    async def answer(self, body: bytes) -> list[bytes]:
-        """Serve a peer's query. Raises `PeerFault`."""
-        try:
-            query = msgspec.json.decode(body, type=_Query)
-        except (msgspec.DecodeError, ValueError, RecursionError):
-            raise Malformed("malformed job backup query") from None
-        return json_parts(await self._held(query))
+    async def answer(self, peer: NodeIdentity, query: _Query) -> list[HeldBackup]:
+        """Serve a peer's query."""
+        return await self._held(query)
 
     async def held_jobs(self, down: Collection[NodeId]) -> list[HeldBackup]:
         """Return the latest backup of each unfinished job on these nodes or on removed nodes.
@@ -349,15 +346,10 @@ class RecoveryPlanner:
     ) -> tuple[dict[str, list[tuple[NodeId, HeldBackup]]], dict[NodeId, str]]:
         """Return the backups by job, and the errors of the peers that did not respond."""
         cluster = self.store.ownership.peers
-        decode: Callable[[bytes], list[HeldBackup]] = partial(
-            msgspec.json.decode, type=list[HeldBackup]
-        )
         limits: dict[str, Any] = {"node_seconds": 2.0, "all_seconds": 5.0}
         if query.is_checked:
             limits = {"node_seconds": math.inf, "all_seconds": math.inf, "concurrency": 64}
-        results = await ask_peers(
-            cluster, peers, BACKUPS_RPC, msgspec.json.encode(query), decode, **limits
-        )
+        results = await BACKUPS.ask_each(cluster, peers, query, **limits)
         if (local_node := cluster.own()) is not None:
             results[local_node.node_id] = await self._held(query)
         by_job: dict[str, list[tuple[NodeId, HeldBackup]]] = {}

@@ -5,17 +5,21 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from esnode.federation.fanout import UNSUPPORTED, ask_all, json_parts
+from cluster.identity.chains import NodeIdentity
+from esnode.federation.calls import Call
+from esnode.federation.codecs import as_json
+from esnode.federation.fanout import UNSUPPORTED
 from esnode.federation.peers import PeerNode
 from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
 from esnode.model.documents.migrations import StrandedJob
 from esnode.model.job_states import Phase
 
-STRANDED_RPC = "job-stranded/1"
-"""The request is a JSON list of the dead nodes' names and IDs."""
 _Request = Annotated[list[str], msgspec.Meta(max_length=2000)]
+STRANDED: Call[list[str], list[StrandedJob]] = Call(
+    "job-stranded/1", as_json(_Request), as_json(list[StrandedJob])
+)
+"""The request lists the dead nodes' names and IDs."""
 _CONCURRENT_REQUESTS_MAX = 64
 
 
@@ -27,13 +31,11 @@ class StrandedJobs(NamedTuple):
     """The names of the peers that gave no list, and so may have more such jobs."""
 
 
-def answer_stranded(ownership: OwnershipMonitor, body: bytes) -> list[bytes]:
-    """Serve a peer's request. Raises `Malformed`."""
-    try:
-        dead = msgspec.json.decode(body, type=_Request)
-    except (msgspec.DecodeError, ValueError, RecursionError):
-        raise Malformed("malformed query for stranded jobs") from None
-    return json_parts(_own_jobs(ownership, set(dead)))
+def answer_stranded(
+    ownership: OwnershipMonitor, peer: NodeIdentity, dead: list[str]
+) -> list[StrandedJob]:
+    """Serve a peer's request."""
+    return _own_jobs(ownership, set(dead))
 
 
 async def stranded_jobs(
@@ -46,14 +48,8 @@ async def stranded_jobs(
     dead = {text for node in nodes for text in (node.hex(), peers.name_of(node))}
     # A replacement with the same name can run the job.
     dead -= {peer.name for peer in (peers.own(), *responding) if peer}
-    request = msgspec.json.encode(sorted(dead))
-    replies, errors = await ask_all(
-        peers,
-        responding,
-        STRANDED_RPC,
-        request,
-        list[StrandedJob],
-        concurrency=_CONCURRENT_REQUESTS_MAX,
+    replies, errors = await STRANDED.ask_all(
+        peers, responding, sorted(dead), concurrency=_CONCURRENT_REQUESTS_MAX
     )
     # An agent that does not serve the request runs no jobs.
     unchecked_nodes = [name for name, reason in errors.items() if reason != UNSUPPORTED]

@@ -32,7 +32,6 @@ from esnode.jobs.migration.checkpoints.requests import (
     ManifestRange,
     Pieces,
     TransferId,
-    encode_checkpoint_request,
 )
 from esnode.jobs.migration.checkpoints.staging import (
     DeclaredSize,
@@ -178,7 +177,7 @@ class CheckpointDownload:
     async def _ask(self, request: ManifestRange | Pieces, size_bytes: int) -> tuple[bytes, ...]:
         ticket = self._ticket
         question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=request)
-        parts = await self._transport.ask(encode_checkpoint_request(question))
+        parts = await self._transport.ask(question)
         if sum(map(len, parts)) != size_bytes:
             raise TransferFailed(f"received {sum(map(len, parts))} bytes, expected {size_bytes}")
         return parts

@@ -11,13 +11,12 @@ node.
 
 import hashlib
 import hmac
-from collections.abc import Sequence
 from dataclasses import field
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
-from cluster.base.codec import Document, Value, decode_document, encode_document
+from cluster.base.codec import Value, encode_document
 from cluster.base.errors import Malformed
-from cluster.base.fields import read_number
+from cluster.base.rows import Form, OneOf, Row, array, blob, checked, inline, number
 from cluster.base.structs import dataclass
 from esnode.jobs.migration.checkpoints.manifest import (
     CHUNK_BYTES,
@@ -28,9 +27,6 @@ from esnode.jobs.migration.checkpoints.manifest import (
     Digest,
 )
 
-CHECKPOINT_RPC = "checkpoint"
-"""The peer RPC kind."""
-FORMAT = 1
 TOKEN_BYTES = 32
 SECRET_BYTES = 32
 JOB_CHARACTERS_MAX = 64
@@ -41,40 +37,49 @@ PIECES_MAX = 128
 _TOKEN_LABEL = "esnode checkpoint 1"
 
 
+_SIZE = number(RANGE_BYTES_MAX, at_least=1)
+
+
+def _read_job(job: str) -> str:
+    if not 0 < len(job) <= JOB_CHARACTERS_MAX or not job.isprintable():
+        raise Malformed("checkpoint request without a job")
+    return job
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransferId:
     """Identifies a transfer by job, ownership epoch and checkpoint digest."""
 
-    job: str
-    epoch: int
-    digest: Digest
+    job: Annotated[str, checked(str, _read_job)]
+    epoch: Annotated[int, number(EPOCH_MAX)]
+    digest: Annotated[Digest, blob(HASH_BYTES, bytes_min=HASH_BYTES)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Piece:
     """A range within one chunk of one file."""
 
-    entry: int
+    entry: Annotated[int, number(ENTRIES_MAX)]
     """Index in the manifest."""
-    chunk: int
-    offset_bytes: int
+    chunk: Annotated[int, number(CONTENT_BYTES_MAX // CHUNK_BYTES)]
+    offset_bytes: Annotated[int, number(CHUNK_BYTES)]
     """Within the chunk."""
-    size_bytes: int
+    size_bytes: Annotated[int, _SIZE]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ManifestRange:
     """Requests a byte range of the encoded manifest."""
 
-    offset_bytes: int
-    size_bytes: int
+    offset_bytes: Annotated[int, number(MANIFEST_BYTES_MAX)]
+    size_bytes: Annotated[int, _SIZE]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pieces:
     """Requests file ranges; the response concatenates them."""
 
-    pieces: tuple[Piece, ...]
+    pieces: Annotated[tuple[Piece, ...], array(Row(Piece), PIECES_MAX)]
 
     @property
     def size_bytes(self) -> int:
@@ -83,15 +88,29 @@ class Pieces:
 
 
 RequestedRanges: TypeAlias = ManifestRange | Pieces
+_RANGES: OneOf[RequestedRanges] = OneOf(Row(ManifestRange, ("manifest",)), Row(Pieces, ("pieces",)))
+
+
+def _read_ranges(values: Value) -> RequestedRanges:
+    ranges = _RANGES.read(values)
+    if isinstance(ranges, Pieces):
+        if not 0 < ranges.size_bytes <= RANGE_BYTES_MAX:
+            raise Malformed(f"checkpoint request must be for 1 to {RANGE_BYTES_MAX} bytes")
+        if any(piece.offset_bytes + piece.size_bytes > CHUNK_BYTES for piece in ranges.pieces):
+            raise Malformed("requested piece extends into the next chunk")
+    return ranges
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckpointRequest:
     """A request for checkpoint data."""
 
-    passage: TransferId
-    token: bytes = field(repr=False)
-    wanted: RequestedRanges
+    passage: Annotated[TransferId, inline(Row(TransferId), 3)]
+    token: Annotated[bytes, blob(TOKEN_BYTES, bytes_min=TOKEN_BYTES)] = field(repr=False)
+    wanted: Annotated[RequestedRanges, inline(Form(_read_ranges, _RANGES.write), 3)]
+
+
+CHECKPOINT_REQUEST = Row(CheckpointRequest, (1,))
 
 
 def make_token(secret: bytes, passage: TransferId, destination_id: bytes) -> bytes:
@@ -103,74 +122,3 @@ def make_token(secret: bytes, passage: TransferId, destination_id: bytes) -> byt
 def is_token(token: bytes, secret: bytes, passage: TransferId, destination_id: bytes) -> bool:
     """Verify a token in constant time."""
     return hmac.compare_digest(token, make_token(secret, passage, destination_id))
-
-
-def encode_checkpoint_request(question: CheckpointRequest) -> bytes:
-    """Encode a checkpoint request."""
-    passage = question.passage
-    head = (FORMAT, passage.job, passage.epoch, passage.digest, question.token)
-    match question.wanted:
-        case ManifestRange(offset_bytes=offset, size_bytes=size):
-            rest: Document = ("manifest", offset, size)
-        case Pieces(pieces=pieces):
-            rest = (
-                "pieces",
-                tuple(
-                    (piece.entry, piece.chunk, piece.offset_bytes, piece.size_bytes)
-                    for piece in pieces
-                ),
-            )
-    return encode_document((*head, *rest))
-
-
-def decode_checkpoint_request(data: bytes) -> CheckpointRequest:
-    """Decode a checkpoint request. Raises `Malformed`."""
-    document = decode_document(data)
-    # `True == 1` in Python, so a boolean would otherwise pass for the format version.
-    if len(document) < 7 or document[0] is True or document[0] != FORMAT:
-        raise Malformed("checkpoint request in an unknown format")
-    _, job, epoch, digest, token, kind, *rest = document
-    if not isinstance(job, str) or not 0 < len(job) <= JOB_CHARACTERS_MAX or not job.isprintable():
-        raise Malformed("checkpoint request without a job")
-    if not isinstance(digest, bytes) or len(digest) != HASH_BYTES:
-        raise Malformed("checkpoint request without its digest")
-    if not isinstance(token, bytes) or len(token) != TOKEN_BYTES:
-        raise Malformed("checkpoint request without a token")
-    return CheckpointRequest(
-        passage=TransferId(job=job, epoch=read_number(epoch, EPOCH_MAX), digest=Digest(digest)),
-        token=token,
-        wanted=_read_wanted(kind, rest),
-    )
-
-
-def _read_wanted(kind: Value, fields: Sequence[Value]) -> RequestedRanges:
-    match kind, fields:
-        case "manifest", [offset, size, *_]:
-            return ManifestRange(
-                offset_bytes=read_number(offset, MANIFEST_BYTES_MAX),
-                size_bytes=read_number(size, RANGE_BYTES_MAX, at_least=1),
-            )
-        case "pieces", [tuple(pieces), *_]:
-            if not 0 < len(pieces) <= PIECES_MAX:
-                raise Malformed(f"checkpoint request must have 1 to {PIECES_MAX} pieces")
-            request = Pieces(pieces=tuple(map(_read_piece, pieces)))
-            if request.size_bytes > RANGE_BYTES_MAX:
-                raise Malformed(f"checkpoint request for more than {RANGE_BYTES_MAX} bytes")
-            return request
-        case _:
-            raise Malformed("checkpoint request of an unknown kind")
-
-
-def _read_piece(value: Value) -> Piece:
-    if not isinstance(value, tuple) or len(value) != 4:
-        raise Malformed("checkpoint request with a malformed piece")
-    entry, chunk, offset, size = value
-    piece = Piece(
-        entry=read_number(entry, ENTRIES_MAX),
-        chunk=read_number(chunk, CONTENT_BYTES_MAX // CHUNK_BYTES),
-        offset_bytes=read_number(offset, CHUNK_BYTES),
-        size_bytes=read_number(size, RANGE_BYTES_MAX, at_least=1),
-    )
-    if piece.offset_bytes + piece.size_bytes > CHUNK_BYTES:
-        raise Malformed("requested piece extends into the next chunk")
-    return piece

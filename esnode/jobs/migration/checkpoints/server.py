@@ -23,10 +23,10 @@ from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
 from esnode.jobs.migration.checkpoints.manifest import CHUNK_BYTES, Manifest
 from esnode.jobs.migration.checkpoints.requests import (
+    CheckpointRequest,
     ManifestRange,
     Pieces,
     TransferId,
-    decode_checkpoint_request,
     is_token,
     make_token,
 )
@@ -101,17 +101,16 @@ class CheckpointServer:
         """Stop serving a checkpoint."""
         self._offers.pop(passage, None)
 
-    async def answer(self, caller: Caller, body: bytes) -> Iterable[bytes]:
+    async def answer(self, caller: Caller, request: CheckpointRequest) -> Iterable[bytes]:
         """Serve one request. Raises `PeerFault` to refuse it."""
         try:
-            parts = await self._answer(caller, body)
+            parts = await self._answer(caller, request)
         except PeerFault:
             self.refused_total += 1
             raise
         return parts
 
-    async def _answer(self, caller: Caller, body: bytes) -> Iterable[bytes]:
-        request = decode_checkpoint_request(body)
+    async def _answer(self, caller: Caller, request: CheckpointRequest) -> Iterable[bytes]:
         is_allowed = is_token(request.token, self._secret, request.passage, caller.node_id)
         offer = self._offers.get(request.passage)
         if not is_allowed or offer is None or offer.destination_id != caller.node_id:

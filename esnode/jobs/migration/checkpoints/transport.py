@@ -2,6 +2,8 @@
 
 from typing import Protocol
 
+from esnode.jobs.migration.checkpoints.requests import CheckpointRequest
+
 
 class TransferFailed(Exception):
     """A request failed; a retry may succeed."""
@@ -14,7 +16,7 @@ class TransferRefused(TransferFailed):
 class CheckpointTransport(Protocol):
     """Sends checkpoint requests to the source node."""
 
-    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+    async def ask(self, question: CheckpointRequest) -> tuple[bytes, ...]:
         """Send a request and return the response parts.
 
         Raises:

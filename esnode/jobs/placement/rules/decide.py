@@ -12,8 +12,9 @@ job with *patience* declines slow GPUs for a while.
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import field
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.jobs.placement.rules import queueing
+from esnode.jobs.placement.rules.filters import BusyGpus, Refusal
 from esnode.jobs.placement.rules.machine import NodeCapacity
 from esnode.jobs.placement.rules.patience import worth_taking
 from esnode.jobs.placement.rules.preemption import (
@@ -64,6 +65,8 @@ class Waiting:
     """Pending reasons, most common first."""
     kept_on: str = ""
     """The node with a reservation for the job; empty if none."""
+    busy: BusyGpus | None = None
+    """Set if the first reason is only that other jobs hold the GPUs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,7 +99,7 @@ class _Pass:
     """Jobs that reserved capacity in this pass."""
     planned: list[Preemption] = field(default_factory=list)
     """This pass's preemptions, which count toward the hourly limits."""
-    explanations: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    explanations: dict[int, tuple[Refusal, ...]] = field(default_factory=dict)
     """Cached pending reasons, by shape number."""
 
 
@@ -228,7 +231,9 @@ def _waiting(request: ResourceRequest, state: _Pass) -> Waiting:
     if queueing.may_reserve(request, state.reservation_count, state.now):
         kept_on = state.rooms.keep_one(request)
         state.reservation_count += bool(kept_on)
-    return _wait(request, state, lines, kept_on=kept_on)
+    refusals = state.explanations.get(state.rooms.number_of(request.shape))
+    waiting = _wait(request, state, lines, kept_on=kept_on)
+    return replace(waiting, busy=refusals[0].busy) if refusals else waiting
 
 
 def _wait(
@@ -255,26 +260,29 @@ def _reasons(request: ResourceRequest, state: _Pass) -> tuple[str, ...]:
         if request.gpu_count <= len(reservations.plain.gpus)  # the others are too small anyway
         for resource_request in reservations.asides
     ]
+    lines = tuple(refusal.line for refusal in state.explanations[number])
     if not reserved_for:
-        return state.explanations[number]
+        return lines
     reserved_reason = f"capacity is reserved for {', '.join(reserved_for)}, ahead in the queue"
-    return (*state.explanations[number], reserved_reason)
+    return (*lines, reserved_reason)
 
 
 def _summarize_refusals(
     request: ResourceRequest, reservation_table: ReservationTable
-) -> tuple[str, ...]:
+) -> tuple[Refusal, ...]:
     counts: dict[str, int] = {}
-    first_reasons: dict[str, str] = {}
+    first_reasons: dict[str, Refusal] = {}
     for fit in reservation_table.fits(request):
         for refusal in fit.refusals:
             counts[refusal.what] = counts.get(refusal.what, 0) + 1
-            first_reasons.setdefault(refusal.what, refusal.line)
+            first_reasons.setdefault(refusal.what, refusal)
     order = sorted(counts, key=lambda rule: (rule in UNRESOLVABLE_FILTERS, -counts[rule], rule))
     node_count = len(reservation_table.rooms)
     if node_count == 1:
         return tuple(first_reasons[rule] for rule in order[:LINES_MAX])
     return tuple(
-        f"{counts[rule]} of {node_count} machines: {first_reasons[rule]}"
+        Refusal(
+            what=rule, line=f"{counts[rule]} of {node_count} machines: {first_reasons[rule].line}"
+        )
         for rule in order[:LINES_MAX]
     )

@@ -42,6 +42,13 @@ LINES_MAX = 5
 """Limit on distinct GPU reasons in one message."""
 
 
+class BusyGpus(NamedTuple):
+    """A node's GPUs, if it refuses a job only because other jobs hold too many of them."""
+
+    free_count: int
+    total_count: int
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refusal:
     """A failed placement constraint."""
@@ -49,6 +56,7 @@ class Refusal:
     what: str
     """Which: ``node``, ``rack``, ``gate``, ``cpu``, ``memory``, ``gpu`` or ``watts``."""
     line: str
+    busy: BusyGpus | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -298,7 +306,9 @@ def too_few(request: ResourceRequest, free_count: int, reasons: Sequence[GpuRefu
         return Refusal(what="gpu", line=line)
     are_free = f"{free_count} of {total_count} {'is' if free_count == 1 else 'are'} free"
     why = f": {', '.join(phrases)}" if phrases else ""
-    return Refusal(what="gpu", line=f"needs {requested}, and {are_free}{why}")
+    is_busy = all(reason.is_allocated for reason in reasons)
+    busy = BusyGpus(free_count, total_count) if is_busy else None
+    return Refusal(what="gpu", line=f"needs {requested}, and {are_free}{why}", busy=busy)
 
 
 def _plural(reason: str, count: int) -> str:

@@ -11,8 +11,6 @@ from typing import Annotated
 
 import msgspec
 
-from cluster.base.errors import Malformed
-
 NODES_MAX = 64
 """The most nodes that share one order."""
 GROUPS_MAX = 64
@@ -171,22 +169,6 @@ class Envelope(msgspec.Struct, frozen=True, omit_defaults=True):
     """Omitted if the receiver has this version already."""
     holds: Annotated[tuple[Hold, ...], msgspec.Meta(max_length=GROUPS_MAX)] = ()
     """The receiver's GPUs that the sender's jobs wait for, so that it shows them as reserved."""
-
-
-_DECODER = msgspec.json.Decoder(Envelope)
-
-
-def encode_report(envelope: Envelope) -> bytes:
-    """Encode a report."""
-    return msgspec.json.encode(envelope)
-
-
-def decode_report(data: bytes) -> Envelope:
-    """Decode and range-check a report, ignoring unknown fields. Raises `Malformed`."""
-    try:
-        return _DECODER.decode(data)
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise Malformed(f"malformed queue report: {str(error)[:200]}") from None
 
 
 def within_size_limit(report: QueueReport) -> QueueReport:

@@ -8,20 +8,31 @@ message holds a version, a tag and ordered fields. Fields may only be appended, 
 ignored. Invalid input raises only `Malformed`.
 """
 
-from collections.abc import Sequence
+from functools import partial
+from typing import Annotated
 
-from cluster.base.codec import Document, Value, decode_document, encode_document
+from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.fields import (
-    read_array,
     read_number,
     read_text,
+)
+from cluster.base.rows import (
+    FLAG,
+    Form,
+    OneOf,
+    Row,
+    array,
+    checked,
+    inline,
+    joined,
+    number,
+    optional,
 )
 from cluster.base.structs import dataclass
 from esnode.model.readings.host import Absence
 from esnode.model.readings.limits import (
     EnforcedLimit,
-    Kind,
     Limit,
     LimitOutcome,
     LimitRange,
@@ -37,6 +48,83 @@ NAME_MAX = 64
 """Reasons and names are truncated to these byte limits so that every message fits."""
 WATTS_MAX = 1 << 48
 """Large enough to pass on any value read from the kernel. Device ranges restrict writes."""
+_MEGAHERTZ_MAX = 100_000
+
+
+def _truncate(text: str, bytes_max: int) -> str:
+    """Truncate text to at most `bytes_max` bytes of UTF-8."""
+    data = text.encode("utf-8", "replace")
+    if len(data) > bytes_max:
+        data = data[: bytes_max - 3] + b"..."
+    return data.decode("utf-8", "ignore")  # drops a character that was cut in half
+
+
+def _read_kind(kind: str) -> str:
+    if kind not in ("gpu", "cpu"):
+        raise Malformed("unknown device kind")
+    return kind
+
+
+_DEVICE = Form(partial(read_text, characters_max=NAME_MAX))
+_NAME = Form(_DEVICE.reader, partial(_truncate, bytes_max=NAME_MAX))
+_TEXT = Form(partial(read_text, characters_max=TEXT_MAX), partial(_truncate, bytes_max=TEXT_MAX))
+_WATTS = number(WATTS_MAX)
+_ANY_WATTS = optional(_WATTS)
+_DEVICE_IN_ARRAY = Form(
+    lambda value: _DEVICE.reader(value[0]) if value and isinstance(value, tuple) else "",
+    lambda device: (device,),
+)
+_PAIR = Form(lambda pair: tuple(map(read_number, pair)) if len(pair) == 2 else None, tuple)
+_LIMIT = Row(Limit, device=_DEVICE, watts=_WATTS)
+_RANGE = Row(
+    LimitRange,
+    omissible_from="is_workstation_card",
+    device=_DEVICE,
+    kind=checked(str, _read_kind),
+    minimum_watts=_WATTS,
+    maximum_watts=_WATTS,
+    default_watts=_ANY_WATTS,
+    is_workstation_card=FLAG,
+    is_set_by_firmware=FLAG,
+)
+_ENFORCED_LIMIT = Row(
+    EnforcedLimit,
+    omissible_from="module",
+    device=_DEVICE,
+    enforced_watts=_ANY_WATTS,
+    requested_watts=_ANY_WATTS,
+    draw_watts=_ANY_WATTS,
+    is_held_back=optional(FLAG),
+    module=_NAME,
+    module_watts=joined(_ANY_WATTS),
+    clock_megahertz=_ANY_WATTS,
+    mean_draw_watts=_ANY_WATTS,
+)
+_OUTCOME: OneOf[LimitOutcome] = OneOf(
+    Row(
+        LimitWritten,
+        (1,),
+        device=_DEVICE,
+        asked_watts=_WATTS,
+        before_watts=_ANY_WATTS,
+        enforced_watts=_ANY_WATTS,
+    ),
+    Row(
+        LimitRefused,
+        (2,),
+        device=_DEVICE,
+        asked_watts=_WATTS,
+        enforced_watts=_ANY_WATTS,
+        reason=_TEXT,
+        is_postponed=FLAG,
+        may_have_applied=FLAG,
+    ),
+)
+_ABSENCE = Row(Absence, omissible_from="code", what=_NAME, reason=_TEXT, code=_NAME)
+_ABSENCES = Form(
+    array(_ABSENCE, DEVICES_MAX).reader,
+    lambda absent: tuple(map(_ABSENCE.write, absent[:DEVICES_MAX])),
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +136,7 @@ class ListRanges:
 class ReadLimits:
     """Request: read every device's enforced limit."""
 
-    device: str = ""
+    device: Annotated[str, _DEVICE_IN_ARRAY] = ""
     """Read only this device; all devices if empty."""
 
 
@@ -56,12 +144,12 @@ class ReadLimits:
 class SetLimits:
     """Request: set limits, reductions first."""
 
-    limits: tuple[Limit, ...]
-    reason: str
+    limits: Annotated[tuple[Limit, ...], array(_LIMIT, DEVICES_MAX)]
+    reason: Annotated[str, _TEXT]
     """Recorded in the journal."""
-    source: str
+    source: Annotated[str, _NAME]
     """Which claim binds: ``rack``, ``thermal``, ``profile``, ``operator`` ..."""
-    is_optional: bool = False
+    is_optional: Annotated[bool, FLAG] = False
     """No cap or claim needs the reductions, so they are skipped if the journal blocks raises."""
 
 
@@ -69,24 +157,24 @@ class SetLimits:
 class SetClockLimit:
     """Request: cap a GPU's SM clock, or remove the cap. The power limit applies either way."""
 
-    device: str
-    megahertz: int | None
+    device: Annotated[str, _DEVICE]
+    megahertz: Annotated[int | None, optional(number(_MEGAHERTZ_MAX), absent=0)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClockLimitResult:
     """Reply to `SetClockLimit`."""
 
-    error: str = ""
-    may_have_changed: bool = True
+    error: Annotated[str, _TEXT] = ""
+    may_have_changed: Annotated[bool, FLAG] = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetPersistence:
     """Request: switch an NVIDIA GPU's persistence mode. A failure is answered with `Refused`."""
 
-    device: str
-    is_on: bool
+    device: Annotated[str, _DEVICE]
+    is_on: Annotated[bool, FLAG]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,8 +186,8 @@ class PersistenceSet:
 class RangesListed:
     """Reply to `ListRanges`, clamped to the setter's hard limits."""
 
-    ranges: tuple[LimitRange, ...]
-    absent: tuple[Absence, ...] = ()
+    ranges: Annotated[tuple[LimitRange, ...], array(_RANGE, DEVICES_MAX)]
+    absent: Annotated[tuple[Absence, ...], _ABSENCES] = ()
     """Devices without a range, with the reason."""
 
 
@@ -107,10 +195,10 @@ class RangesListed:
 class LimitsRead:
     """Reply to `ReadLimits`: one entry for every device that was ever found."""
 
-    limits: tuple[EnforcedLimit, ...]
-    absent: tuple[Absence, ...] = ()
+    limits: Annotated[tuple[EnforcedLimit, ...], array(_ENFORCED_LIMIT, DEVICES_MAX)]
+    absent: Annotated[tuple[Absence, ...], _ABSENCES] = ()
     """Why an entry is unknown."""
-    driver_calls: tuple[int, int] | None = None
+    driver_calls: Annotated[tuple[int, int] | None, inline(_PAIR, 2)] = None
     """The count and total milliseconds of a separate setter process's NVML calls."""
 
 
@@ -118,8 +206,8 @@ class LimitsRead:
 class LimitsSet:
     """Reply to `SetLimits`: one outcome for each limit, in the order of the request."""
 
-    outcomes: tuple[LimitOutcome, ...]
-    journal_fault: str | None = None
+    outcomes: Annotated[tuple[LimitOutcome, ...], array(_OUTCOME, DEVICES_MAX)]
+    journal_fault: Annotated[str | None, optional(_TEXT)] = None
     """Why the request or its outcome could not be journaled."""
 
 
@@ -127,321 +215,45 @@ class LimitsSet:
 class Refused:
     """Reply: the request was rejected."""
 
-    reason: str
+    reason: Annotated[str, _TEXT]
 
 
 Request = ListRanges | ReadLimits | SetLimits | SetClockLimit | SetPersistence
 Reply = RangesListed | LimitsRead | LimitsSet | ClockLimitResult | PersistenceSet | Refused
 
-# Message tags on the wire. Requests start at 1, and replies at 101.
-_TAG_LIST_RANGES = 1
-_TAG_READ_LIMITS = 2
-_TAG_SET_LIMITS = 3
-_TAG_SET_CLOCK = 4
-_TAG_SET_PERSISTENCE = 5
-_TAG_RANGES_LISTED = 101
-_TAG_LIMITS_READ = 102
-_TAG_LIMITS_SET = 103
-_TAG_REFUSED = 104
-_TAG_CLOCK_RESULT = 105
-_TAG_PERSISTENCE_SET = 106
-_MEGAHERTZ_MAX = 100_000
-# The kinds of a write's outcome.
-_WRITTEN = 1
-_NOT_WRITTEN = 2
+# Each message with its tag on the wire. Requests start at 1, and replies at 101.
+_REQUESTS: OneOf[Request] = OneOf(
+    Row(ListRanges, (VERSION, 1)),
+    Row(ReadLimits, (VERSION, 2), omissible_from="device"),
+    Row(SetLimits, (VERSION, 3), omissible_from="is_optional"),
+    Row(SetClockLimit, (VERSION, 4)),
+    Row(SetPersistence, (VERSION, 5)),
+)
+_REPLIES: OneOf[Reply] = OneOf(
+    Row(RangesListed, (VERSION, 101)),
+    Row(LimitsRead, (VERSION, 102), omissible_from="driver_calls"),
+    Row(LimitsSet, (VERSION, 103)),
+    Row(Refused, (VERSION, 104)),
+    Row(ClockLimitResult, (VERSION, 105)),
+    Row(PersistenceSet, (VERSION, 106)),
+)
 
 
 def encode_request(request: Request) -> bytes:
     """Encode a request."""
-    match request:
-        case ListRanges():
-            return encode_document((VERSION, _TAG_LIST_RANGES))
-        case ReadLimits():
-            device_field = [(request.device,)] if request.device else []
-            return encode_document((VERSION, _TAG_READ_LIMITS, *device_field))
-        case SetClockLimit():
-            return encode_document(
-                (VERSION, _TAG_SET_CLOCK, request.device, request.megahertz or 0)
-            )
-        case SetPersistence():
-            return encode_document((VERSION, _TAG_SET_PERSISTENCE, request.device, request.is_on))
-        case SetLimits():
-            limits = tuple((limit.device, limit.watts) for limit in request.limits)
-            reason = _truncate(request.reason)
-            source = _truncate(request.source, NAME_MAX)
-            optional = (True,) if request.is_optional else ()
-            return encode_document((VERSION, _TAG_SET_LIMITS, limits, reason, source, *optional))
+    return encode_document(_REQUESTS.write(request))
 
 
 def decode_request(data: bytes) -> Request:
     """Decode a request. Raises `Malformed` if it is invalid or of another version."""
-    tag, fields = _read_envelope(data)
-    if tag == _TAG_LIST_RANGES:
-        return ListRanges()
-    if tag == _TAG_READ_LIMITS:
-        device_field = fields[0] if fields else None
-        # The device is optional. An empty name asks for all devices.
-        return ReadLimits(
-            device=_text(device_field, 0, NAME_MAX) if isinstance(device_field, tuple) else ""
-        )
-    if tag == _TAG_SET_CLOCK:
-        megahertz = read_number(_field(fields, 1), _MEGAHERTZ_MAX)
-        return SetClockLimit(device=_text(fields, 0, NAME_MAX), megahertz=megahertz or None)
-    if tag == _TAG_SET_PERSISTENCE:
-        return SetPersistence(device=_text(fields, 0, NAME_MAX), is_on=_bool(fields, 1))
-    if tag == _TAG_SET_LIMITS:
-        return SetLimits(
-            limits=tuple(
-                Limit(device=_text(item, 0, NAME_MAX), watts=_watts(item, 1))
-                for item in _items(fields, 0)
-            ),
-            reason=_text(fields, 1, TEXT_MAX),
-            source=_text(fields, 2, NAME_MAX),
-            is_optional=_optional_bool(fields, 3) or False,
-        )
-    raise Malformed(f"unknown request tag {tag}")
+    return _REQUESTS.read(decode_document(data))
 
 
 def encode_reply(reply: Reply) -> bytes:
     """Encode a reply."""
-    match reply:
-        case RangesListed():
-            ranges = tuple(
-                (
-                    limit_range.device,
-                    limit_range.kind,
-                    limit_range.minimum_watts,
-                    limit_range.maximum_watts,
-                    limit_range.default_watts,
-                    *_range_flags(limit_range),
-                )
-                for limit_range in reply.ranges
-            )
-            return encode_document(
-                (VERSION, _TAG_RANGES_LISTED, ranges, _encode_absences(reply.absent))
-            )
-        case LimitsRead():
-            limits = tuple(
-                (
-                    limit.device,
-                    limit.enforced_watts,
-                    limit.requested_watts,
-                    limit.draw_watts,
-                    limit.is_held_back,
-                    *_later_fields(limit),
-                )
-                for limit in reply.limits
-            )
-            calls = reply.driver_calls or ()
-            return encode_document(
-                (VERSION, _TAG_LIMITS_READ, limits, _encode_absences(reply.absent), *calls)
-            )
-        case LimitsSet():
-            outcomes = tuple(_encode_outcome(outcome) for outcome in reply.outcomes)
-            fault = None if reply.journal_fault is None else _truncate(reply.journal_fault)
-            return encode_document((VERSION, _TAG_LIMITS_SET, outcomes, fault))
-        case ClockLimitResult():
-            return encode_document(
-                (VERSION, _TAG_CLOCK_RESULT, _truncate(reply.error), reply.may_have_changed)
-            )
-        case PersistenceSet():
-            return encode_document((VERSION, _TAG_PERSISTENCE_SET))
-        case Refused():
-            return encode_document((VERSION, _TAG_REFUSED, _truncate(reply.reason)))
-
-
-def _later_fields(limit: EnforcedLimit) -> Document:
-    """Return the fields that most devices lack, up to the last one that is set."""
-    module = _truncate(limit.module, NAME_MAX), limit.module_watts
-    if limit.mean_draw_watts is not None:
-        return *module, limit.clock_megahertz, limit.mean_draw_watts
-    if limit.clock_megahertz:
-        return *module, limit.clock_megahertz
-    return module if limit.module else ()
+    return encode_document(_REPLIES.write(reply))
 
 
 def decode_reply(data: bytes) -> Reply:
     """Decode a reply. Raises `Malformed` if it is invalid or of another version."""
-    tag, fields = _read_envelope(data)
-    if tag == _TAG_RANGES_LISTED:
-        ranges = tuple(_read_range(item) for item in _items(fields, 0))
-        return RangesListed(ranges=ranges, absent=_read_absences(fields, 1))
-    if tag == _TAG_LIMITS_READ:
-        limits = tuple(_read_enforced_limit(item) for item in _items(fields, 0))
-        return LimitsRead(
-            limits=limits, absent=_read_absences(fields, 1), driver_calls=_read_calls(fields)
-        )
-    if tag == _TAG_LIMITS_SET:
-        outcomes = tuple(_read_outcome(item) for item in _items(fields, 0))
-        fault = None if _field(fields, 1) is None else _text(fields, 1, TEXT_MAX)
-        return LimitsSet(outcomes=outcomes, journal_fault=fault)
-    if tag == _TAG_CLOCK_RESULT:
-        return ClockLimitResult(error=_text(fields, 0, TEXT_MAX), may_have_changed=_bool(fields, 1))
-    if tag == _TAG_PERSISTENCE_SET:
-        return PersistenceSet()
-    if tag == _TAG_REFUSED:
-        return Refused(reason=_text(fields, 0, TEXT_MAX))
-    raise Malformed(f"unknown reply tag {tag}")
-
-
-def _read_enforced_limit(item: Document) -> EnforcedLimit:
-    """Read one device's limit, and those of `_later_fields` that were sent."""
-    return EnforcedLimit(
-        device=_text(item, 0, NAME_MAX),
-        enforced_watts=_optional_watts(item, 1),
-        requested_watts=_optional_watts(item, 2),
-        draw_watts=_optional_watts(item, 3),
-        is_held_back=_optional_bool(item, 4),
-        module=_text(item, 5, NAME_MAX) if len(item) > 6 else "",
-        module_watts=_optional_watts(item, 6) if len(item) > 6 else None,
-        clock_megahertz=_optional_watts(item, 7) if len(item) > 7 else None,
-        mean_draw_watts=_optional_watts(item, 8) if len(item) > 8 else None,
-    )
-
-
-def _encode_absences(absent: Sequence[Absence]) -> Document:
-    return tuple(
-        (
-            _truncate(entry.what, NAME_MAX),
-            _truncate(entry.reason),
-            *([entry.code] if entry.code else ()),
-        )
-        for entry in absent[:DEVICES_MAX]
-    )
-
-
-def _encode_outcome(outcome: LimitOutcome) -> Document:
-    match outcome:
-        case LimitWritten():
-            return (
-                _WRITTEN,
-                outcome.device,
-                outcome.asked_watts,
-                outcome.before_watts,
-                outcome.enforced_watts,
-            )
-        case LimitRefused():
-            return (
-                _NOT_WRITTEN,
-                outcome.device,
-                outcome.asked_watts,
-                outcome.enforced_watts,
-                _truncate(outcome.reason),
-                outcome.is_postponed,
-                outcome.may_have_applied,
-            )
-
-
-def _read_outcome(item: Document) -> LimitOutcome:
-    kind = _field(item, 0)
-    device = _text(item, 1, NAME_MAX)
-    asked = _watts(item, 2)
-    if kind == _WRITTEN:
-        return LimitWritten(
-            device=device,
-            asked_watts=asked,
-            before_watts=_optional_watts(item, 3),
-            enforced_watts=_optional_watts(item, 4),
-        )
-    if kind == _NOT_WRITTEN:
-        return LimitRefused(
-            device=device,
-            asked_watts=asked,
-            enforced_watts=_optional_watts(item, 3),
-            reason=_text(item, 4, TEXT_MAX),
-            is_postponed=_bool(item, 5),
-            may_have_applied=_bool(item, 6),
-        )
-    raise Malformed("unknown outcome kind")
-
-
-def _read_calls(fields: Document) -> tuple[int, int] | None:
-    match fields[2:4]:
-        case (int(count), int(milliseconds)):
-            return count, milliseconds
-        case _:
-            return None
-
-
-def _range_flags(limits: LimitRange) -> tuple[bool, ...]:
-    """Omit false flags at the end."""
-    if limits.is_set_by_firmware:
-        return limits.is_workstation_card, True
-    return (True,) if limits.is_workstation_card else ()
-
-
-def _read_range(item: Document) -> LimitRange:
-    kinds: dict[str, Kind] = {"gpu": "gpu", "cpu": "cpu"}
-    kind = kinds.get(_text(item, 1, NAME_MAX))
-    if kind is None:
-        raise Malformed("unknown device kind")
-    return LimitRange(
-        device=_text(item, 0, NAME_MAX),
-        kind=kind,
-        minimum_watts=_watts(item, 2),
-        maximum_watts=_watts(item, 3),
-        default_watts=_optional_watts(item, 4),
-        is_workstation_card=_optional_bool(item, 5) or False,
-        is_set_by_firmware=_optional_bool(item, 6) or False,
-    )
-
-
-def _read_absences(fields: Document, index: int) -> tuple[Absence, ...]:
-    return tuple(map(_read_absence, _items(fields, index)))
-
-
-def _read_absence(item: Document) -> Absence:
-    what = _text(item, 0, NAME_MAX)
-    reason = _text(item, 1, TEXT_MAX)
-    code = item[2] if len(item) > 2 and isinstance(item[2], str) else ""
-    return Absence(what=what, reason=reason, code=code[:NAME_MAX])
-
-
-def _read_envelope(data: bytes) -> tuple[int, Document]:
-    """Check a message's version, and return its tag and its fields."""
-    document = decode_document(data)
-    if read_number(_field(document, 0)) != VERSION:
-        raise Malformed("unsupported setter protocol version")
-    return read_number(_field(document, 1)), document[2:]
-
-
-def _field(fields: Document, index: int) -> Value:
-    if index >= len(fields):
-        raise Malformed("truncated message")
-    return fields[index]
-
-
-def _items(fields: Document, index: int) -> tuple[Document, ...]:
-    return tuple(map(read_array, read_array(_field(fields, index), DEVICES_MAX)))
-
-
-def _text(fields: Document, index: int, bytes_max: int) -> str:
-    return read_text(_field(fields, index), bytes_max)
-
-
-def _watts(fields: Document, index: int) -> int:
-    return read_number(_field(fields, index), WATTS_MAX)
-
-
-def _optional_watts(fields: Document, index: int) -> int | None:
-    return None if _field(fields, index) is None else _watts(fields, index)
-
-
-def _bool(fields: Document, index: int) -> bool:
-    if not isinstance(value := _field(fields, index), bool):
-        raise Malformed("a flag is not a boolean")
-    return value
-
-
-def _optional_bool(fields: Document, index: int) -> bool | None:
-    """Read a boolean field; None if unknown or omitted."""
-    value = fields[index] if index < len(fields) else None
-    return value if isinstance(value, bool) else None
-
-
-def _truncate(text: str, bytes_max: int = TEXT_MAX) -> str:
-    """Truncate text to at most `bytes_max` bytes of UTF-8."""
-    data = text.encode("utf-8", "replace")
-    if len(data) > bytes_max:
-        data = data[: bytes_max - 3] + b"..."
-    return data.decode("utf-8", "ignore")  # drops a character that was cut in half
+    return _REPLIES.read(decode_document(data))

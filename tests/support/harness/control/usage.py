@@ -7,7 +7,7 @@ import trio
 from cluster.base.ids import NodeId
 from esnode.agent.api.report import ReportApi
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.insights.accounting.collector import collect_report
+from esnode.insights.accounting.collector import USAGE, collect_report
 from esnode.insights.accounting.meter import MeterContext
 from esnode.insights.accounting.recorder import UsageRecorder
 from esnode.insights.accounting.store import UsageStore
@@ -15,6 +15,7 @@ from esnode.insights.accounting.usage import Bucket, Consumer, Rates, Usage, Usa
 from esnode.jobs.inventory.workloads import list_workloads
 from esnode.model.readings.gpu import GpuIdentity, GpuReading
 from esnode.model.readings.snapshot import GpuJob, GpuJobs, GpuState, Snapshot
+from tests.support.builders.calls import answered
 
 START = 1_800_000_000.0
 """A Unix time at the start of an hour."""
@@ -128,7 +129,7 @@ class UsagePeers:
         self.answers_left -= 1
         if node is None or self.answers_left < 0:
             raise PeerRequestFailed("connection refused")
-        answer = b"".join(await ReportApi(node.recorder, self).answer(None, body))
+        answer = await answered(USAGE, ReportApi(node.recorder, self).answer, body)
         self.answer_sizes.append(len(answer))
         return answer
 

@@ -4,6 +4,7 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -13,7 +14,8 @@ from cluster.node.host import ClusterHost
 from cluster.transport.addresses import read_socket_address, split_address
 from cluster.transport.binding import open_tcp_socket
 from cluster.transport.connection import StreamFailed, StreamRefused
-from esnode.jobs.migration.checkpoints.requests import CHECKPOINT_RPC
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT
+from esnode.jobs.migration.checkpoints.requests import CheckpointRequest
 from esnode.jobs.migration.checkpoints.staging import StagingLimits
 from esnode.jobs.migration.checkpoints.transport import TransferFailed, TransferRefused
 from tests.support.builders.checkpoint_trees import MIB, ROOMY, Bench, offered
@@ -30,7 +32,7 @@ class StreamCarrier:
         self._ask = ask
         self._address = address
 
-    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+    async def ask(self, question: CheckpointRequest) -> tuple[bytes, ...]:
         """Send a request, and return the parts of the response.
 
         Raises:
@@ -38,7 +40,7 @@ class StreamCarrier:
             TransferFailed: no response arrived.
         """
         try:
-            return await self._ask(self._address(), CHECKPOINT_RPC, question)
+            return tuple(await CHECKPOINT.ask_at(self._ask, self._address(), question))
         except StreamRefused as error:
             raise TransferRefused(str(error)) from None
         except StreamFailed as error:
@@ -70,7 +72,9 @@ async def both_ends(
         limits=limits,
         destination_id=second.keys.identity.node_id,
     )
-    async with first.running(answers={CHECKPOINT_RPC: bench.serving.answer}) as source_node:
+    async with first.running(
+        answers={CHECKPOINT.kind: partial(CHECKPOINT.answer, bench.serving.answer)}
+    ) as source_node:
         second.seek(source_node.address)
         async with second.running() as destination:
             await until(

@@ -22,12 +22,12 @@ from cluster.migration.messages import Stage
 from esnode.base.clock import unix_seconds
 from esnode.federation.peers import PeerRequestFailed
 from esnode.jobs.manager import WorkloadManager
-from esnode.jobs.migration.checkpoint_receiver import CheckpointReceiver
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT, CheckpointReceiver
 from esnode.jobs.migration.checkpoint_sender import CheckpointSender
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
 from esnode.jobs.migration.checkpoints.server import CheckpointServer
 from esnode.jobs.migration.checkpoints.staging import StagingArea
-from esnode.jobs.migration.preflight import PREFLIGHT_RPC, PreflightServer
+from esnode.jobs.migration.preflight import PREFLIGHT, PreflightServer
 from esnode.jobs.model.ids import JobId, make_job_id
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.journal import JobJournal
@@ -35,12 +35,12 @@ from esnode.jobs.model.records import Starting, Submitted
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.spec_parser import spec_of
 from esnode.jobs.model.stored_spec import encode_stored_spec
+from tests.support.builders.calls import answered
 from tests.support.builders.checkpoint_trees import (
     DESTINATION,
     QUICK,
     ROOMY,
     SECRET,
-    RequestingPeer,
 )
 from tests.support.harness.cluster.hosts import until
 
@@ -62,13 +62,13 @@ class Wire:
     """None imitates a destination that accepts every job."""
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
-        if kind == PREFLIGHT_RPC:
+        if kind == PREFLIGHT.kind:
             if self.preflight is None:
                 return b"{}"
-            return b"".join(await self.preflight.answer(RequestingPeer(SOURCE), body))
+            return await answered(PREFLIGHT, self.preflight.answer, body, SOURCE)
         assert self.serving is not None
         try:
-            return b"".join(await self.serving.answer(RequestingPeer(DESTINATION), body))
+            return await answered(CHECKPOINT, self.serving.answer, body, DESTINATION)
         except PeerFault as fault:
             raise PeerRequestFailed(str(fault), is_refused=True) from None
 

@@ -8,7 +8,7 @@ from esnode.insights.aiops.model import Observation
 from esnode.insights.aiops.rates import CounterRates
 from esnode.insights.aiops.sampling import sample_gpus
 from esnode.jobs.cluster.queries.listing import JobLister
-from esnode.jobs.cluster.queries.listing_wire import decode_job_list, encode_job_list, listed
+from esnode.jobs.cluster.queries.listing_wire import listed
 from esnode.jobs.document import JobView
 from esnode.jobs.hook.esnode_hook.step_clock import StepClock
 from esnode.jobs.hook.step_reports import StepReport
@@ -22,6 +22,7 @@ from esnode.model.job_states import Phase
 from esnode.model.readings.gpu import GpuIdentity, GpuReading
 from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.power.forecast.uncapped_draw import UncappedDraws
+from tests.support.builders.calls import decode_job_list, encode_job_list
 
 SPEC = spec_of({"name": "train", "command": ["true"], "devices": {"gpu": 1}, "instrument": True})
 JOB = Job(id="01mazwqqyes3apeks75bcsqqpr", epoch=1, phase=Phase.RUNNING, spec=SPEC, gpus=("GPU-1",))

@@ -13,11 +13,11 @@ from esnode.insights.accounting.meter import UsageMeter
 from esnode.insights.accounting.sources import UsageSources
 from esnode.insights.aiops.engine import Engine
 from esnode.jobs.cluster.evacuation.drain_plan import plan_local
-from esnode.jobs.cluster.queries.listing_wire import decode_job_list, encode_job_list
 from esnode.jobs.inventory.scheduler_jobs import SchedulerJob
 from esnode.model.readings.gpu import GpuProcess, ProcessOwner
 from esnode.model.readings.work import Allocation, AllocationReading, WorkReading
 from esnode.telemetry.collectors.allocations import JobFilesCollector
+from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, SPEC, ended, starting, submitted
 from tests.support.builders.samples import sample, source
 from tests.support.harness.agent.ticked_agent import GPU, IDLE_GPU, MIB, TickedAgent

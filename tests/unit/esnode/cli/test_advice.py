@@ -67,15 +67,21 @@ def allocated(job):
     return GpuRefusal(f"is allocated to {job}", is_allocated=True)
 
 
+def reasons_and_busy(refusals):
+    reasons = {node: refusal.line for node, refusal in refusals.items()}
+    return reasons, {refusal.line: refusal.busy for refusal in refusals.values() if refusal.busy}
+
+
 def test_busy_nodes_do_not_hide_the_reasons_of_other_nodes():
     request = ResourceRequest(job="j", gpu_count=2)
-    reasons = {
-        f"n{at}": too_few(request, at % 2, [allocated(name)] * 2).line
+    refusals = {
+        f"n{at}": too_few(request, at % 2, [allocated(name)] * 2)
         for at, name in enumerate(("alpha", "beta", "gamma"), 1)
     }
+    reasons, busy = reasons_and_busy(refusals)
     reasons |= dict.fromkeys(("n4", "n5"), "jobs are not allowed")
 
-    assert summarize_refusals(reasons) == (
+    assert summarize_refusals(reasons, busy) == (
         "n4, n5: jobs are not allowed; n1, n2, n3: busy with other jobs"
     )
 
@@ -84,7 +90,7 @@ def test_reasons_that_differ_only_in_figures_hide_no_other_reason():
     reasons = {f"n{at}": f"has {at} GiB free" for at in range(1, 4)}
     reasons |= {"n4": "draining", "n5": "no answer", "n6": "unknown user"}
 
-    assert summarize_refusals(reasons) == (
+    assert summarize_refusals(reasons, ()) == (
         "n1, n2, n3: has 1 GiB free (figures of n1); n4: draining; n5: no answer; n6: unknown user"
     )
 
@@ -99,17 +105,17 @@ def test_allocated_gpus_do_not_hide_a_faulty_one():
 
 def test_full_nodes_are_summed_up_unless_one_has_another_reason():
     def refusal(*reasons):
-        return too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons).line
+        return too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons)
 
     full = {
         "n1": refusal(allocated("a"), allocated("b")),
         "n2": refusal(*(allocated(f"job{at}") for at in range(8))),
     }
 
-    assert full["n2"].endswith("8 are allocated to 8 jobs")
-    assert describe_full_nodes(full) == "all 10 GPUs of 2 nodes are allocated"
+    assert full["n2"].line.endswith("8 are allocated to 8 jobs")
+    assert describe_full_nodes(*reasons_and_busy(full)) == "all 10 GPUs of 2 nodes are allocated"
     assert not describe_full_nodes(
-        full | {"n3": refusal(allocated("a"), GpuRefusal("is used by x"))}
+        *reasons_and_busy(full | {"n3": refusal(allocated("a"), GpuRefusal("is used by x"))})
     )
 
 

@@ -2,9 +2,11 @@
 
 import trio
 
-from esnode.federation.fanout import ask_all, ask_peers
+from esnode.federation.calls import Call
+from esnode.federation.codecs import NOTHING, as_json
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 
+CALL = Call("kind", NOTHING, as_json(int))
 NAMES = ("fine", "garbled", "old", "silent", "down")
 PEERS = [PeerNode(node_id=name, name=name, rack="r", is_live=name != "down") for name in NAMES]
 
@@ -24,7 +26,7 @@ class Cluster:
 
 
 async def test_ask_all_names_the_reason_for_each_missing_reply(autojump_clock):
-    replies, errors = await ask_all(Cluster(), PEERS, "kind", b"", int)
+    replies, errors = await CALL.ask_all(Cluster(), PEERS, None)
     assert replies == [(PEERS[0], 7)]
     assert errors == {
         "garbled": "invalid reply",
@@ -36,7 +38,7 @@ async def test_ask_all_names_the_reason_for_each_missing_reply(autojump_clock):
 
 async def test_deadline_separates_silent_peers_from_those_never_asked(autojump_clock):
     peers = [PEERS[3], PEERS[0]]
-    results = await ask_peers(Cluster(), peers, "kind", b"", int, all_seconds=1, concurrency=1)
+    results = await CALL.ask_each(Cluster(), peers, None, all_seconds=1, concurrency=1)
     assert [str(result) for result in results.values()] == [
         "no answer within 1 s",
         "not queried before the timeout",

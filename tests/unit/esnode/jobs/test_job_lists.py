@@ -8,9 +8,7 @@ from cluster.base.structs import replace
 from esnode.jobs.cluster.queries.listing_wire import (
     RESPONSE_BYTES_MAX,
     ListedJob,
-    decode_job_list,
     describe_listed,
-    encode_job_list,
     listed,
     merge_job_lists,
     select,
@@ -18,6 +16,7 @@ from esnode.jobs.cluster.queries.listing_wire import (
 from esnode.jobs.document import JobView, summarize
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.state import JobTable
+from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, OTHER, ended, handed, starting, submitted
 
 THIRD = JobId("01jd0000000000000000000002")

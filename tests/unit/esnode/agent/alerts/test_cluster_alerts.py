@@ -316,7 +316,7 @@ async def test_upgrade_leaves_the_alerts_of_a_scraped_agent_to_prometheus(
         config,
         make_receivers(config),
         cache,
-        SimpleNamespace(rpc_handlers={}, incarnation_of=None),
+        SimpleNamespace(serve=lambda call, handler: None, incarnation_of=None),
         None,
     )
     scope = {"method": "GET", "query_string": b"", "headers": [(header, b"10")]}

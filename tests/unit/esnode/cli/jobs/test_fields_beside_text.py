@@ -1,8 +1,12 @@
 """A peer's answer is read from its structured fields, and not from a message's wording."""
 
-from esnode.jobs.cluster.evacuation.drain_plan import read_step
+from cluster.base.codec import encode_document
+from esnode.jobs.cluster.evacuation.drain_plan import DRAIN_PLAN
 
 
 def test_a_peers_drain_step_says_whether_it_is_external():
-    assert read_step(("", "card 0", "", "in use", True)).is_external
-    assert not read_step(("", "GPU job", "", "in use", False)).is_external
+    rows = ("", "card 0", "", "in use", True), ("", "GPU job", "", "in use", False)
+
+    reply = DRAIN_PLAN.reply.decode(encode_document((1, rows)))
+
+    assert [step.is_external for step in reply.steps] == [True, False]

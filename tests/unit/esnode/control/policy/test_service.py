@@ -16,7 +16,11 @@ from esnode.control.policy.service import PolicyService
 async def test_the_agent_survives_when_its_files_were_replaced(nursery, monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, "esnode.control.policy.engine", None)
     service = PolicyService(
-        SimpleNamespace(cluster=SimpleNamespace(rpc_handlers={}), config=Config(), folder=tmp_path)
+        SimpleNamespace(
+            cluster=SimpleNamespace(serve=lambda call, handler: None),
+            config=Config(),
+            folder=tmp_path,
+        )
     )
     await nursery.start(service.run)
     with pytest.raises(PolicyRefused, match="restart the agent"):

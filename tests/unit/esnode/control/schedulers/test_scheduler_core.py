@@ -24,14 +24,10 @@ from esnode.control.schedulers.migrator import Migrator
 from esnode.control.schedulers.model import SchedulerError
 from esnode.control.schedulers.rack import NodeReport, RackCoordinator
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.jobs.cluster.queries.listing_wire import (
-    ListedJob,
-    decode_job_list,
-    encode_job_list,
-    merge_job_lists,
-)
+from esnode.jobs.cluster.queries.listing_wire import ListedJob, merge_job_lists
 from esnode.jobs.inventory.scheduler_jobs import SchedulerJob
 from esnode.model.readings.thermal_severity import ThermalLevel
+from tests.support.builders.calls import decode_job_list, encode_job_list
 
 
 def job(**fields):

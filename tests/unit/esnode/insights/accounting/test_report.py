@@ -13,9 +13,10 @@ from cluster.base.errors import PeerFault
 from esnode.agent.api.report import ReportApi
 from esnode.cli import cli
 from esnode.insights.accounting import collector
-from esnode.insights.accounting.collector import ReportTooLarge, collect_report
+from esnode.insights.accounting.collector import USAGE, ReportTooLarge, collect_report
 from esnode.insights.accounting.store import PAGE_ROWS
 from esnode.insights.accounting.usage import UsageQuery
+from tests.support.builders.calls import answered
 from tests.support.fakes.agent_api import fake_agent
 from tests.support.harness.control.usage import START, UsagePeers, slurm, stored_node
 from tests.support.harness.views.html_pages import read_page
@@ -95,8 +96,8 @@ async def test_too_many_rows_are_refused(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("body", [b"", b"\xff", b'{"by":"gpu"}', b'{"since":-1}', b'{"after":1}'])
 async def test_invalid_peer_query_is_refused(body):
-    with pytest.raises(PeerFault, match="invalid usage query"):
-        await ReportApi(None, UsagePeers({})).answer(None, body)
+    with pytest.raises(PeerFault, match="malformed usage/1 request"):
+        await answered(USAGE, ReportApi(None, UsagePeers({})).answer, body)
 
 
 @pytest.fixture

@@ -7,10 +7,11 @@ import pytest
 from esnode.insights.accounting.meter import UsageMeter
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
-from esnode.jobs.cluster.queries.listing_wire import ListedJob, decode_job_list, encode_job_list
+from esnode.jobs.cluster.queries.listing_wire import ListedJob
 from esnode.jobs.inventory.pace import Training
 from esnode.jobs.inventory.unused import Unused, UnusedGpus
 from esnode.views.text.usage import figure_cells, unused_hours_text
+from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.harness.control.usage import HOUR, START, UsageNode, pod, slurm
 
 BUSY_WATTS, IDLE_WATTS = 600, 80

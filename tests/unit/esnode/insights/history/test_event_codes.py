@@ -15,13 +15,14 @@ from hypothesis import strategies as st
 from cluster.power.effects import EmergencyChanged
 from esnode.federation.events import ClusterEvents
 from esnode.insights.history.timeline import Event, merge
-from esnode.jobs.cluster.queries.listing_wire import ListedJob, decode_job_list, encode_job_list
+from esnode.jobs.cluster.queries.listing_wire import ListedJob
 from esnode.model.codes import EventCode, EventMessage
 from esnode.model.readings.host import Absence
 from esnode.model.uncoded_text import cause_code, event_code
 from esnode.power.enforce.setter.messages import RangesListed, decode_reply, encode_reply
 from esnode.power.node.governor import report_effect
 from esnode.views.text.event_filter import event_type
+from tests.support.builders.calls import decode_job_list, encode_job_list
 
 OLD_EVENTS = [
     ("power", "rack:r01: emergency power throttle is now 40.0%: n1 measured", "throttle-changed"),

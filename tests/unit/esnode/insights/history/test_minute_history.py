@@ -3,7 +3,6 @@
 Tests that the stored and served figures equal a direct calculation from the readings.
 """
 
-import json
 import random
 from statistics import fmean
 from types import SimpleNamespace
@@ -140,7 +139,7 @@ async def test_draw_without_a_budget_is_recorded_and_is_no_overload(rack):
     found = await rack.highest()
     assert (found["none"]["draw_watts"], found["budget"]["draw_watts"]) == (4200, 3370)
     assert found["none"]["over_minutes"] == found["budget"]["over_minutes"] == 0
-    for_older_agent = json.loads(b"".join(await rack.api.answer_highest(None, b"")))
+    for_older_agent = await rack.api.answer_highest(None, "")
     assert {record["bound"] for record in for_older_agent} == {"budget", "peak"}
 
 

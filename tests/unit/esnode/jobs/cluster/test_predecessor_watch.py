@@ -11,7 +11,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queue.predecessor_watch import PredecessorWatch
-from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
 from esnode.jobs.model.ids import make_job_id
 from esnode.jobs.model.records import Submitted
 from esnode.jobs.model.spec_parser import spec_of

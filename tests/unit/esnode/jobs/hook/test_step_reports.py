@@ -14,13 +14,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from esnode.jobs.cluster.queries.listing_wire import decode_job_list, encode_job_list, listed
+from esnode.jobs.cluster.queries.listing_wire import listed
 from esnode.jobs.document import JobView
 from esnode.jobs.hook.esnode_hook import formats, step_targets
 from esnode.jobs.hook.step_reports import StepReceiver, StepReport, parse_report
 from esnode.jobs.inventory.pace import STEPS
 from esnode.jobs.inventory.pace_meter import PaceMeter
 from esnode.jobs.inventory.pace_sources import HookSource
+from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.harness.training.paced_nodes import JOB, gpu_at
 
 UNUSED_PID = 2**30 + os.getpid()

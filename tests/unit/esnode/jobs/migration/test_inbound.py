@@ -18,12 +18,14 @@ from esnode.federation.peers import PeerNode
 from esnode.jobs.migration import admission
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused
 from esnode.jobs.migration.job_wire import encode_job, encode_owner
-from esnode.jobs.migration.machine_wire import decode_machine
+from esnode.jobs.migration.machine_wire import CAPACITY, decode_machine
+from esnode.jobs.migration.outbound import MIGRATION
 from esnode.jobs.model.job import InvalidJobTransition, Owner
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.placement.machine import NodeName
 from esnode.model.job_states import Phase
 from esnode.power.gate import PowerGate
+from tests.support.builders.calls import answered
 from tests.support.builders.job_backups import HOLDER, JOB, OWNER, job
 from tests.support.builders.job_records import NOW, OTHER
 from tests.support.harness.agent.ticked_agent import IDLE_GPU, TickedAgent
@@ -75,7 +77,9 @@ class Destination:
             raise CheckpointRefused("no space")
 
     async def ask(self, request):
-        reply = await self.inbound.answer_job(OWNER, messages.encode_message(request))
+        reply = await answered(
+            MIGRATION, self.inbound.answer_job, messages.encode_message(request), OWNER
+        )
         return messages.decode_message(reply)
 
     async def reserve(self, work=WORK, job_id=JOB):
@@ -96,7 +100,9 @@ class Destination:
         return await self.ask(messages.Commit(job=JOB, epoch=1, signed_token=signed, work=WORK))
 
     async def gate_reason(self, uid=1000):
-        reply = await self.inbound.answer_machine(encode_owner(Owner(uid=uid, gid=uid)))
+        reply = await answered(
+            CAPACITY, self.inbound.answer_machine, encode_owner(Owner(uid=uid, gid=uid))
+        )
         return decode_machine(reply).gate_reason
 
 

@@ -15,19 +15,20 @@ import trio
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.ids import NodeId
-from cluster.migration.queue_rules import UserLimits
 from esnode.federation.peers import PeerRequestFailed
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.outbound import CheckpointProvider
 from esnode.jobs.migration.outbound_manager import OutboundManager
-from esnode.jobs.migration.replacement import Replacer
+from esnode.jobs.migration.replacement import READINESS, Replacer
 from esnode.jobs.migration.replicas import ReplacementJobs
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import Ended, HandedOver, Released, Result, Starting
 from esnode.jobs.model.spec_parser import spec_of
+from esnode.jobs.placement.cluster_side import Standalone
 from esnode.model.job_states import Phase, ReplacementStage
+from tests.support.builders.calls import answered
 
 OTHER = NodeId(b"o" * 16)
 NOW = 1_800_000_000.0
@@ -65,7 +66,7 @@ class Pair:
             rng=random.Random(1),
             notify=lambda *_: None,
             drain=self._drain,
-            limits_of=lambda owner: UserLimits(),
+            cluster=Standalone(),
             queue_standing=lambda job: None,
         )
         self.work = WorkloadManager(dependencies)
@@ -281,7 +282,7 @@ async def test_replaced_replacement_is_followed_to_its_successor(
 
     # A node that waits for this job as its own replacement is referred to the new copy.
     await pair.end(first, Result.STOPPED)
-    answer = await pair.replacer.answer(encode_document((1, first.id)))
+    answer = await answered(READINESS, pair.replacer.answer, encode_document((1, first.id)))
     assert decode_document(answer) == (1, "ended", "", OTHER, copy.id)
 
 

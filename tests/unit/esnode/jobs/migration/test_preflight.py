@@ -19,9 +19,10 @@ from esnode.cli.jobs.options import apply_options
 from esnode.federation.peers import PeerRequestFailed
 from esnode.jobs.migration import preflight, storage_probe
 from esnode.jobs.migration.outbound import NoCheckpoint
-from esnode.jobs.migration.preflight import PreflightServer
+from esnode.jobs.migration.preflight import PREFLIGHT, PreflightServer
 from esnode.jobs.model.spec_values import parse_checkpoint_path
-from tests.support.builders.checkpoint_trees import DESTINATION, RequestingPeer, make_tree
+from tests.support.builders.calls import answered
+from tests.support.builders.checkpoint_trees import DESTINATION, make_tree
 from tests.support.harness.agent.agents import needs_root
 from tests.support.harness.jobs.checkpoint_nodes import CURRENT_USER, NOBODY, Node, Wire, read
 
@@ -40,16 +41,16 @@ class Destination:
     async def preflight(self, source, work):
         return self.refusal
 
-    async def answer(self, peer, body):
-        if not json.loads(body)["marker"]:
-            return await self.server.answer(peer, body)
+    async def answer(self, peer, request):
+        if not request.marker:
+            return await self.server.answer(peer, request)
         self.on_marker()
         if self.hidden is None or not self.hidden_count:
-            return await self.server.answer(peer, body)
+            return await self.server.answer(peer, request)
         self.hidden_count -= 1
         renamed = self.hidden.rename(f"{self.hidden}.hidden")
         try:
-            return await self.server.answer(peer, body)
+            return await self.server.answer(peer, request)
         finally:
             renamed.rename(self.hidden)
 
@@ -156,7 +157,7 @@ async def test_refused_user_gets_no_probe_on_the_destination(destination):
     destination.refusal = "rejects remote jobs"
     body = json.dumps({"work": "not decoded", "marker": "0" * 32}).encode()
 
-    (answer,) = await destination.server.answer(RequestingPeer(DESTINATION), body)
+    answer = await answered(PREFLIGHT, destination.server.answer, body, DESTINATION)
 
     assert json.loads(answer)["refusal"] == "rejects remote jobs"
 
@@ -164,7 +165,7 @@ async def test_refused_user_gets_no_probe_on_the_destination(destination):
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"work":"\xff"}', b'{"work":"","marker":"../x"}'])
 async def test_malformed_request_is_rejected(destination, body):
     with pytest.raises(Malformed):
-        await destination.server.answer(RequestingPeer(DESTINATION), body)
+        await answered(PREFLIGHT, destination.server.answer, body, DESTINATION)
 
 
 @needs_root

@@ -6,12 +6,7 @@ Both facts survive a stop, and a migration to another node.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.jobs.cluster.queries.listing_wire import (
-    decode_job_list,
-    describe_listed,
-    encode_job_list,
-    listed,
-)
+from esnode.jobs.cluster.queries.listing_wire import describe_listed, listed
 from esnode.jobs.document import JobView, describe_job
 from esnode.jobs.migration.job_wire import decode_job, encode_job
 from esnode.jobs.model.checkpoint_evidence import TrainingProgress
@@ -23,6 +18,7 @@ from esnode.jobs.process.runner import end_of
 from esnode.sdk.why.job_rows import needs_reason
 from esnode.views.text.why_job import job_line
 from tests.support.builders import job_records as records
+from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, SPEC
 
 KILLED = "out of memory: the kernel killed one of the job's processes, so its results may be"

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
-from esnode.jobs.cluster.evacuation.power_gain import decode_arrival
+from esnode.jobs.cluster.evacuation.power_gain import ARRIVAL
 from esnode.jobs.placement.rules.curves import replay_curve
 from esnode.power.forecast.domain_part import Setting
 from esnode.power.forecast.job_move import RackLoad
@@ -62,7 +62,8 @@ def test_no_forecast_while_something_else_sets_the_limits():
 @given(st.lists(st.integers(-5, 2000) | st.text(max_size=2) | st.none(), max_size=5))
 def test_peers_forecast_is_in_range_or_refused(fields):
     try:
-        arrival = decode_arrival(encode_document((1, *fields)))
+        arrival = ARRIVAL.reply.decode(encode_document((1, *fields)))
     except Malformed:
         return
-    assert arrival is None or (0 <= arrival.limit_ratio <= 1 and 0 <= arrival.worst_loss_ratio <= 1)
+    assert 0 <= (arrival.limit_ratio or 0) <= 1
+    assert 0 <= (arrival.worst_loss_ratio or 0) <= 1

@@ -7,12 +7,7 @@ from esnode.agent.api.names.documents import without_names
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
 from esnode.jobs.cluster.queries.listing import held_job
-from esnode.jobs.cluster.queries.listing_wire import (
-    decode_job_list,
-    describe_listed,
-    encode_job_list,
-    listed,
-)
+from esnode.jobs.cluster.queries.listing_wire import describe_listed, listed
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.document import JobView
 from esnode.jobs.inventory.faulty_gpus import FaultyGpus
@@ -25,6 +20,7 @@ from esnode.model.routes.jobs import CLUSTER_JOBS
 from esnode.views.text.jobs import missing_jobs
 from esnode.views.text.queue import fold_sweeps
 from tests.support.builders import job_backups
+from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 from tests.support.harness.views.web_pages import figures, visible_text
 from tests.unit.esnode.agent.api.test_view import documents, pages_of

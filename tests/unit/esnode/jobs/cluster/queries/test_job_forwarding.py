@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import PeerFault
 from cluster.identity.enrolment import add_operator
-from esnode.jobs.cluster.queries.forwarding import ForwardedRequests, forward
+from esnode.jobs.cluster.queries.forwarding import FORWARD, ForwardedRequests, forward
 from esnode.jobs.cluster.queries.forwarding_wire import (
     JobRequest,
     Reply,
@@ -65,7 +65,7 @@ async def send(*envelopes, trust="users", seconds=0):
 
     async def ask(node, kind, data):
         with trio.fail_after(10):
-            return b"".join(await server.answer(PEER, data))
+            return b"".join(await FORWARD.answer(server.answer, PEER, data))
 
     work = SimpleNamespace(job_table=JobTable([submitted(user="alice")]), started=begun)
     peers = SimpleNamespace(own=lambda: OWNER, ask=ask)
@@ -126,5 +126,6 @@ def test_a_damaged_envelope_never_authorizes_another_request():
         data = bytearray(msgspec.json.encode(seal(STOP, OPERATOR)))
         data[rng.randrange(len(data))] = rng.randrange(256)
         with contextlib.suppress(PeerFault):
-            envelope, request = unseal(bytes(data))
+            envelope = FORWARD.request.decode(bytes(data))
+            request = unseal(envelope)
             assert (verify(envelope, request), request) == ("ops", STOP)

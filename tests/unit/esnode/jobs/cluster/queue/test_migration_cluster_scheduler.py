@@ -18,6 +18,7 @@ from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.migration.machine_wire import encode_machine
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.state import JobTable
+from esnode.jobs.placement.rules.filters import BusyGpus
 from esnode.jobs.placement.rules.machine import NodeCapacity
 from tests.support.builders.job_records import JOB, NOW, OTHER, SPEC, declined, submitted
 from tests.support.builders.placing_places import gpus, machine, running, with_jobs
@@ -113,7 +114,9 @@ class Bench:
             why_not_now=lambda: "",
             ask=self.ask,
         )
-        local_scheduler: Any = SimpleNamespace(machine_with_yields=lambda *_: self.here)
+        local_scheduler: Any = SimpleNamespace(
+            machine_with_yields=lambda *_: self.here, busy_reasons={}
+        )
         outbound: Any = SimpleNamespace(
             refusal_reason=lambda job: "",
             why_avoided=lambda job, node: self.avoided.get(node[0], ""),
@@ -430,7 +433,9 @@ def test_free_gpus_are_counted_only_for_a_job_that_can_use_any(needs, reason) ->
         describe_leaving_ahead=lambda job, now: "",
     )
     job = scheduler.work.job_table.get(JOB)
+    local_reason = "needs 1 GPU, and 0 of 8 are free: 8 are allocated to a"
+    scheduler.local_scheduler.busy_reasons = {local_reason: BusyGpus(0, 8)}
 
-    found = scheduler.wait_reason(job, "needs 1 GPU, and 0 of 8 are free: 8 are allocated to a")
+    found = scheduler.wait_reason(job, local_reason)
 
     assert found == reason

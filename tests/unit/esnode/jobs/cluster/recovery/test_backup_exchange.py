@@ -5,6 +5,7 @@ Tests that exchange between nodes that are connected in memory, on a virtual clo
 
 import stat
 from contextlib import asynccontextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -21,13 +22,16 @@ from esnode.jobs.cluster.queries.listing import held_job
 from esnode.jobs.cluster.recovery import backup_store
 from esnode.jobs.cluster.recovery.backup_sender import BackupSender
 from esnode.jobs.cluster.recovery.backup_store import BackupStore
-from esnode.jobs.cluster.recovery.backups import BACKUP_RPC, CLOSINGS_RPC, encode_backup
+from esnode.jobs.cluster.recovery.backups import BACKUP, CLOSINGS, encode_backup
+from esnode.jobs.cluster.recovery.ownership_wire import OWNERSHIP
 from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
-from esnode.jobs.cluster.recovery.recovery import BACKUPS_RPC, HeldBackup, RecoveryPlanner
+from esnode.jobs.cluster.recovery.recovery import BACKUPS, HeldBackup, RecoveryPlanner
+from esnode.jobs.cluster.recovery.stranded import STRANDED, answer_stranded
 from esnode.jobs.model.records import Result, StopPurpose, StopRequested
 from esnode.jobs.model.spec import KEYS
 from esnode.jobs.model.state import JobTable
 from esnode.model.job_states import Phase
+from tests.support.builders.calls import answered
 from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job, stopped
 
 
@@ -100,14 +104,19 @@ class Node:
         server = self.nodes[node_id]
         if not server.peer.is_live:
             raise PeerRequestFailed("down")
-        if kind == BACKUPS_RPC:
-            return b"".join(await server.recovery.answer(body))
-        if kind == CLOSINGS_RPC:
-            return await server.store.answer_closings(self.peer.node_id, body)
-        if kind != BACKUP_RPC:
-            return server.ownership.answer(body)
-        server.received += body
-        return await server.store.answer(self.peer.node_id, body)
+        call, handler = {
+            BACKUPS.kind: lambda: (BACKUPS, server.recovery.answer),
+            CLOSINGS.kind: lambda: (CLOSINGS, server.store.answer_closings),
+            OWNERSHIP.kind: lambda: (OWNERSHIP, server.ownership.answer),
+            STRANDED.kind: lambda: (STRANDED, partial(answer_stranded, server.ownership)),
+            BACKUP.kind: lambda: (BACKUP, server.store.answer),
+        }[kind]()
+        if call is BACKUP:
+            server.received += body
+        return await answered(call, handler, body, self.peer.node_id)
+
+    async def receive(self, sender, body):
+        return await answered(BACKUP, self.store.answer, body, sender)
 
     async def resolve_user(self, uid):
         """Accept every user."""
@@ -367,7 +376,7 @@ async def test_end_is_recorded_while_the_holder_is_down_and_repeated_when_it_ret
 
 async def test_holder_asks_an_owner_as_soon_as_it_appears(tmp_path, autojump_clock):
     async with cluster(tmp_path) as (owner, holder, _):
-        await holder.store.answer(OWNER, encode_backup(backup()))
+        await holder.receive(OWNER, encode_backup(backup()))
         owner.peer = replace(owner.peer, is_live=False)
         await trio.sleep(5)
         owner.put(job(phase=Phase.ENDED))
@@ -409,7 +418,7 @@ async def test_spec_is_dropped_after_the_job_ends(tmp_path, autojump_clock, is_h
 async def test_backup_of_another_nodes_job_is_refused(tmp_path, autojump_clock):
     async with cluster(tmp_path) as (_, holder, _):
         with pytest.raises(PeerFault, match="only its own jobs"):
-            await holder.store.answer(OTHER, encode_backup(backup()))
+            await holder.receive(OTHER, encode_backup(backup()))
 
         assert list(holder.store) == []
 
@@ -418,17 +427,17 @@ async def test_unwritable_backup_is_not_confirmed(tmp_path, autojump_clock):
     async with cluster(tmp_path) as (_, holder, _):
         (holder.folder / "backups").touch()
 
-        refusal = await holder.store.answer(OWNER, encode_backup(backup()))
+        refusal = await holder.receive(OWNER, encode_backup(backup()))
 
         assert (refusal, list(holder.store)) == (b"it cannot write the backup", [])
 
 
 async def test_old_owner_cannot_close_the_backup_of_a_reclaimed_job(tmp_path, autojump_clock):
     async with cluster(tmp_path) as (_, holder, _):
-        await holder.store.answer(OWNER, encode_backup(backup()))
+        await holder.receive(OWNER, encode_backup(backup()))
         holder.reclaimed = reclaim(HOLDER)
 
-        await holder.store.answer(OWNER, encode_backup(backup().closed()))
+        await holder.receive(OWNER, encode_backup(backup().closed()))
 
         assert holder.store.latest(JOB) == backup()
 
@@ -467,7 +476,7 @@ async def test_stopped_job_has_a_backup_until_it_expires(
             owner.put(job())
             await trio.sleep(10)
         else:
-            await holder.store.answer(OWNER, encode_backup(backup().closed()))
+            await holder.receive(OWNER, encode_backup(backup().closed()))
         owner.put(stopped())
 
         await trio.sleep(100)

@@ -5,7 +5,8 @@ import pytest
 from cluster.base.structs import replace
 from cluster.migration.commands import Reclaim
 from esnode.jobs.cluster.recovery.backups import merged
-from esnode.jobs.cluster.recovery.reclaim import PeerJobRecord, may_take
+from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
+from esnode.jobs.cluster.recovery.reclaim import may_take
 from esnode.jobs.cluster.recovery.recovery import HeldBackup, plan_recovery
 from esnode.jobs.model.updates import updated_spec
 from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job, stopped

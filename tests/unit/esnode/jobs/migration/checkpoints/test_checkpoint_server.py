@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.base.errors import PeerFault
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT
 from esnode.jobs.migration.checkpoints.manifest import Digest
 from esnode.jobs.migration.checkpoints.requests import (
     CheckpointRequest,
@@ -16,7 +17,6 @@ from esnode.jobs.migration.checkpoints.requests import (
     Piece,
     Pieces,
     TransferId,
-    encode_checkpoint_request,
     is_token,
     make_token,
 )
@@ -58,8 +58,10 @@ async def ask(
     question = CheckpointRequest(
         passage=passage or ticket.passage, token=ticket.token, wanted=wanted
     )
-    parts = await bench.serving.answer(
-        asker or RequestingPeer(DESTINATION), encode_checkpoint_request(question)
+    parts = await CHECKPOINT.answer(
+        bench.serving.answer,
+        asker or RequestingPeer(DESTINATION),
+        CHECKPOINT.request.encode(question),
     )
     return b"".join(parts)
 
@@ -116,13 +118,16 @@ def test_token_depends_on_the_secret_and_every_field() -> None:
 
 async def test_unconsumed_responses_are_counted_until_dropped(bench: Bench) -> None:
     ticket = bench.ticket
-    question = encode_checkpoint_request(
+    question = CHECKPOINT.request.encode(
         CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=piece())
     )
-    held = [await bench.serving.answer(RequestingPeer(DESTINATION), question) for _ in range(4)]
+    held = [
+        await CHECKPOINT.answer(bench.serving.answer, RequestingPeer(DESTINATION), question)
+        for _ in range(4)
+    ]
 
     with pytest.raises(PeerFault, match="too many pending responses"):
-        await bench.serving.answer(RequestingPeer(DESTINATION), question)
+        await CHECKPOINT.answer(bench.serving.answer, RequestingPeer(DESTINATION), question)
     held.pop()
 
     assert await ask(bench, piece()) == CONTENT[10:90_010]

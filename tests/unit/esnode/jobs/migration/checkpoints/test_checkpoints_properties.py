@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
+from esnode.jobs.migration.checkpoint_receiver import CHECKPOINT
 from esnode.jobs.migration.checkpoints.errors import ManifestMismatch
 from esnode.jobs.migration.checkpoints.fetch_state import (
     Chunk,
@@ -42,8 +43,6 @@ from esnode.jobs.migration.checkpoints.requests import (
     Piece,
     Pieces,
     TransferId,
-    decode_checkpoint_request,
-    encode_checkpoint_request,
 )
 from esnode.jobs.migration.checkpoints.restore import restore_checkpoint
 from tests.support.builders.checkpoint_trees import (
@@ -180,19 +179,19 @@ questions = st.builds(
 
 @given(questions)
 def test_request_round_trips(question: CheckpointRequest) -> None:
-    assert decode_checkpoint_request(encode_checkpoint_request(question)) == question
+    assert CHECKPOINT.request.decode(CHECKPOINT.request.encode(question)) == question
 
 
 @given(questions, st.data())
 def test_corrupt_request_decodes_or_raises_malformed(
     question: CheckpointRequest, data: st.DataObject
 ) -> None:
-    encoded = bytearray(encode_checkpoint_request(question))
+    encoded = bytearray(CHECKPOINT.request.encode(question))
     for _ in range(data.draw(st.integers(1, 3))):
         encoded[data.draw(st.integers(0, len(encoded) - 1))] = data.draw(st.integers(0, 255))
 
     try:
-        found = decode_checkpoint_request(bytes(encoded))
+        found = CHECKPOINT.request.decode(bytes(encoded))
     except Malformed:
         return
     if isinstance(found.wanted, Pieces):

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
 from cluster.migration.queue_rules import QueueChange, QueueRules
+from esnode.jobs.cluster.queue.queue_exchange import QUEUE
 from esnode.jobs.placement.rules.cluster_order import QueueState, plan_queue
 from esnode.jobs.placement.rules.holds import first_passed
 from esnode.jobs.placement.rules.queue_report import (
@@ -22,8 +23,6 @@ from esnode.jobs.placement.rules.queue_report import (
     QueueReport,
     Version,
     WaitingJob,
-    decode_report,
-    encode_report,
     report_text,
 )
 from esnode.jobs.placement.rules.start_forecast import forecast_starts
@@ -195,7 +194,7 @@ def test_report_survives_the_wire_with_any_user_name(reports, user):
     for report in (*reports.values(), node(group("ada"), running=[running(report_text(user))])):
         envelope = Envelope(Version(1, 2), None, report)
 
-        assert decode_report(encode_report(envelope)) == envelope
+        assert QUEUE.request.decode(QUEUE.request.encode(envelope)) == envelope
 
 
 @pytest.mark.parametrize(
@@ -204,8 +203,8 @@ def test_report_survives_the_wire_with_any_user_name(reports, user):
 def test_report_with_a_value_out_of_range_is_refused(change):
     report = node(msgspec.structs.replace(group("ada"), **change))
 
-    with pytest.raises(Malformed, match="malformed queue report"):
-        decode_report(encode_report(Envelope(Version(1, 2), None, report)))
+    with pytest.raises(Malformed, match=r"at `\$\.report\.groups"):
+        QUEUE.request.decode(QUEUE.request.encode(Envelope(Version(1, 2), None, report)))
 
 
 @pytest.mark.parametrize(("ends", "held"), [(None, "n2"), (900.0, "n2"), (30.0, "n1")])

@@ -152,7 +152,7 @@ def test_slow_partial_reply_does_not_extend_the_deadline() -> None:
             struct.pack(">I", 4) + b"oops", "helper sent a malformed reply", id="no-message"
         ),
         pytest.param(
-            struct.pack(">I", 3) + encode_document((1, 2)), "unknown reply tag", id="a-request"
+            struct.pack(">I", 3) + encode_document((1, 2)), "kind of message", id="a-request"
         ),
     ],
 )
