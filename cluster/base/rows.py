@@ -5,9 +5,9 @@ class. A later release may append fields with defaults: a reader ignores the fie
 know. Signed and stored records keep their own codecs, because their bytes must never change.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
-from functools import partial
+from dataclasses import fields, is_dataclass
 from typing import Any, Generic, TypeVar, get_type_hints
 
 from cluster.base.codec import DOCUMENT_BYTES_MAX, Document, Value
@@ -25,26 +25,24 @@ class Form:
         write: Callable[[Any], Any] | None = None,
         *,
         width: int | None = None,
-        is_optional: bool = False,
     ) -> None:
         self.reader = read
         self.writer = write
         """None if the value is sent as it is."""
         self.width = width
         """Set if the field takes this many positions of its row, instead of one."""
-        self.is_optional = is_optional
         self.is_joined = False
-
-    def is_unset(self, value: object) -> bool:
-        """Whether a value says nothing. The number 0 does say something, although it is false."""
-        if value is None or self.is_optional:
-            return value is None
-        return value is False or value in ("", ())
 
 
 def number(at_most: int = 2**32 - 1, *, at_least: int = 0) -> Form:
     """An integer within inclusive bounds."""
-    return Form(partial(read_number, at_most=at_most, at_least=at_least))
+
+    def read(value: Value) -> int:
+        if type(value) is int and at_least <= value <= at_most:
+            return value
+        return read_number(value, at_most, at_least=at_least)  # raises the error
+
+    return Form(read)
 
 
 def scaled(scale: int, at_most: int, *, at_least: int = 0) -> Form:
@@ -61,7 +59,8 @@ def text(characters_max: int = DOCUMENT_BYTES_MAX) -> Form:
     def clean(value: Value) -> str:
         if not isinstance(value, str):
             raise DecodeError("expected a string")
-        return printable(value[:characters_max])
+        value = value[:characters_max]
+        return value if value.isprintable() else printable(value)
 
     return Form(clean, clean)
 
@@ -98,15 +97,18 @@ def optional(form: Form, absent: Value = None) -> Form:
     """A field that may be None, which is sent as `absent`."""
     read, write = form.reader, form.writer
 
+    def read_optional(value: Value) -> object:
+        is_absent = value is None if absent is None else _is_same(value, absent)
+        return None if is_absent else read(value)
+
     def write_optional(value: object) -> object:
         if value is None:
             return absent
         return write(value) if write else value
 
     return Form(
-        lambda value: None if type(value) is type(absent) and value == absent else read(value),
+        read_optional,
         write_optional if write or absent is not None else None,
-        is_optional=True,
     )
 
 
@@ -151,7 +153,7 @@ class Row(Form, Generic[T]):
 
         Args:
             head: the constants with which the row begins, such as a format version and a tag.
-            omissible_from: from this field on, trailing fields are left out while they are unset.
+            omissible_from: from this field on, trailing fields are left out at their default.
                 Their defaults must be None, false or empty. Every field that is appended to a
                 released message must be among them, because older agents do not send it.
             forms: replaces the annotations, for a class that is more than a message.
@@ -159,57 +161,59 @@ class Row(Form, Generic[T]):
         super().__init__(self.read, self.write)
         self.kind = kind
         self.head = head
-        self._fields = tuple((forms or _annotated_forms(kind)).items())
-        self.names = tuple(name for name, _ in self._fields)
-        self._required = self.names.index(omissible_from) if omissible_from else len(self.names)
+        forms = forms or _annotated_forms(kind)
+        self.names = tuple(forms)
+        self._indices = {name: index for index, name in enumerate(forms)}
+        self._required = self._indices[omissible_from] if omissible_from else len(forms)
+        # A listing has hundreds of rows, so the steps of reading and writing are prepared here.
+        self._readers = _readers(forms, len(head), self._required)
+        self._omissible = _omissible_fields(kind, forms, self._required)
+        self._writers = [_writers(tuple(forms.values())[:count]) for count in range(len(forms) + 1)]
 
-    def write(self, message: T, *, blank: Container[str] = ()) -> Document:
+    def write(self, message: T, *, blank: Iterable[str] = ()) -> Document:
         """Return a message's positions. The omissible fields in `blank` are sent as None."""
-        values = [getattr(message, name) for name in self.names]
-        count = len(values)
-        while count > self._required and self._fields[count - 1][1].is_unset(values[count - 1]):
-            count -= 1
-        while count < len(values) and self._fields[count][1].is_joined:
-            count += 1
-        row = list(self.head)
-        for (name, form), value in zip(self._fields[:count], values, strict=False):
-            if name in blank:
-                row.append(None)
-            elif form.writer is None:
-                row.append(value)
-            elif form.width is None:
-                row.append(form.writer(value))
+        count = self._required
+        for name, end, unset in self._omissible:
+            value = getattr(message, name)
+            if value is not None and value is not unset:
+                count = end
+                break
+        row = [getattr(message, name) for name in self.names[:count]]
+        for name in blank:
+            if self._indices[name] < count:
+                row[self._indices[name]] = None
+        # From the end, because an inline row shifts the positions after it.
+        for index, writer, is_inline in self._writers[count]:
+            if is_inline:
+                row[index : index + 1] = writer(row[index])
             else:
-                row += form.writer(value)
-        return tuple(row)
+                row[index] = writer(row[index])
+        return (*self.head, *row)
 
     def read(self, value: Value) -> T:
         """Check the positions, and return their message. Raises `Malformed`."""
         row = read_array(value)
-        if not self.matches(row):
+        if self.head and not self.matches(row):
             raise DecodeError("unsupported message format")
-        position = len(self.head)
         values = {}
-        for index, (name, form) in enumerate(self._fields):
-            is_required = index < self._required
-            if position >= len(row):
-                if is_required:
-                    raise DecodeError(f"{name}: is missing")
-                break
-            is_blank = row[position] is None
-            item = row[position] if form.width is None else row[position : position + form.width]
-            position += form.width or 1
-            if is_required or not is_blank:
-                try:
-                    values[name] = form.reader(item)
-                except DecodeError as error:
-                    raise DecodeError(f"{name}: {error}") from None
+        length = len(row)
+        try:
+            for name, position, reader, width, is_required in self._readers:
+                if position >= length:
+                    if is_required:
+                        raise DecodeError("is missing")
+                    break
+                if is_required or row[position] is not None:
+                    values[name] = reader(
+                        row[position : position + width] if width else row[position]
+                    )
+        except DecodeError as error:
+            raise DecodeError(f"{name}: {error}") from None
         return self.kind(**values)
 
     def matches(self, row: Document) -> bool:
-        """Whether a row has this head. Types count, because `True == 1` in Python."""
-        head = row[: len(self.head)]
-        return head == self.head and all(map(_has_same_type, head, self.head))
+        """Whether a row has this head."""
+        return len(row) >= len(self.head) and all(map(_is_same, row, self.head))
 
 
 class OneOf(Form, Generic[T]):
@@ -240,6 +244,42 @@ def printable(line: str) -> str:
     return "".join(char if char.isprintable() else "?" for char in line)
 
 
+def _readers(
+    forms: Mapping[str, Form], position: int, required_count: int
+) -> list[tuple[str, int, Callable[[Any], Any], int | None, bool]]:
+    """Return each field's name, position, reader and width, and whether it is required."""
+    readers = []
+    for index, (name, form) in enumerate(forms.items()):
+        readers.append((name, position, form.reader, form.width, index < required_count))
+        position += form.width or 1
+    return readers
+
+
+def _writers(forms: Sequence[Form]) -> list[tuple[int, Callable[[Any], Any], bool]]:
+    """Return each writer, last first, with its field's index and whether that is inline."""
+    numbered = reversed(list(enumerate(forms)))
+    return [(index, form.writer, bool(form.width)) for index, form in numbered if form.writer]
+
+
+def _omissible_fields(
+    kind: Any, forms: Mapping[str, Form], required_count: int
+) -> list[tuple[str, int, object]]:
+    """Return each field's name, the number of fields to send if it is set, and its default.
+
+    The last field comes first.
+    """
+    defaults = getattr(kind, "_field_defaults", None) or {}
+    if is_dataclass(kind):
+        defaults = {field.name: field.default for field in fields(kind)}
+    omissible = []
+    end = len(forms)
+    for index, (name, form) in reversed(list(enumerate(forms.items()))[required_count:]):
+        omissible.append((name, end, defaults[name]))
+        if not form.is_joined:
+            end = index
+    return omissible
+
+
 def _annotated_forms(kind: type) -> dict[str, Form]:
     """A field without a form is not sent."""
     return {
@@ -250,5 +290,6 @@ def _annotated_forms(kind: type) -> dict[str, Form]:
     }
 
 
-def _has_same_type(one: object, other: object) -> bool:
-    return type(one) is type(other)
+def _is_same(one: object, other: object) -> bool:
+    """Types count, because `True == 1` in Python."""
+    return type(one) is type(other) and one == other

@@ -48,11 +48,13 @@ class PrivateFiles:
 def jobs_with_files(jobs_folder: Path, jobs: Iterable[JobId]) -> set[JobId]:
     """Return the jobs whose state directory holds something that they wrote. Blocks."""
     return {
-        job for job in jobs if any(has_entries(jobs_folder / job / name) for name in USER_FOLDERS)
+        job
+        for job in jobs
+        if any(has_entries(f"{jobs_folder}/{job}/{name}") for name in USER_FOLDERS)
     }
 
 
-def has_entries(path: Path) -> bool:
+def has_entries(path: Path | str) -> bool:
     """Whether a directory exists and is not empty. One that cannot be read counts as filled."""
     try:
         with os.scandir(path) as entries:

@@ -353,12 +353,7 @@ def describe_listed(job: ListedJob) -> ListedJobRow:
         "time_left_seconds": job.time_left_seconds,
     }
     for key in _JSON_KEYS:  # the other keys appear only with a value
-        if (
-            key not in row
-            and (value := getattr(job, key)) is not None
-            and value is not False
-            and value != ""
-        ):
+        if key not in row and ((value := getattr(job, key)) or type(value) is int):
             row[key] = value  # type: ignore[literal-required]
     if job.attempt is not None:
         row["run_seconds"] = job.run_seconds
