@@ -17,7 +17,7 @@ CONCURRENT_REQUESTS_MAX = 16
 UNSUPPORTED = "needs an upgrade"
 """The error for a peer that is up and does not serve the request."""
 TIMED_OUT = "timed out"
-"""The failure's code for a peer that is up and has not answered in time."""
+"""The failure's code for a live member that has not answered in time."""
 
 
 async def ask_peers(

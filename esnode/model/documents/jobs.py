@@ -285,7 +285,7 @@ class JobListSource(TypedDict):
     trouble: str
     held_count: NotRequired[int]
     is_slow: NotRequired[bool]
-    """The node is up, but has not answered in time. Its jobs need no recovery."""
+    """The node has not answered in time, but is not declared failed."""
     more_count: int | None
 
 

@@ -134,11 +134,14 @@ def job_reason(job: JobSummary) -> str:
     return str(job["trouble"] or (job["waits"][0] if job["waits"] else "") or job["reason"])
 
 
-def stuck_jobs_text(node: str) -> str:
-    """Explain why the jobs of a node that is down cannot start, and what to do."""
+def stuck_jobs_text(node: str, *, is_slow: bool = False) -> str:
+    """Explain why the jobs of a silent node cannot start, and what to do if it is down."""
+    stuck = f"jobs that wait on {node} cannot start on any node until its agent"
+    if is_slow:
+        return f"{stuck} answers"
     return (
-        f"jobs that wait on {node} cannot start on any node until its agent is back. If the node "
-        f"is off for good, an administrator runs `esnode cluster recover {node} --powered-off`"
+        f"{stuck} is back. If the node is off for good, an administrator runs "
+        f"`esnode cluster recover {node} --powered-off`"
     )
 
 
@@ -150,8 +153,7 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
             name += f" ({(node['node'] or '')[:SHORT]})"
         if node.get("held_count"):
             yield f"jobs of {name} are listed from their backups: {node['trouble']}"
-            if not node.get("is_slow"):
-                yield stuck_jobs_text(node["name"])
+            yield stuck_jobs_text(node["name"], is_slow=node.get("is_slow", False))
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
         elif more := node["more_count"]:

@@ -69,7 +69,7 @@ class NodeJobs:
     error: str = ""
     """Why the listing failed; empty on success. `jobs` then come from other nodes' backups."""
     is_slow: bool = False
-    """Gossip says that the node is up, but it has not answered in time."""
+    """The node has not answered in time, but is not declared failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -399,13 +399,14 @@ def held_job(
 ) -> ListedJob:
     """Return the row of a job whose node does not answer, and of which only a backup is known.
 
-    `is_slow` means that the node is up, and `was_running` that its last listing showed the job so.
+    `is_slow` means that the node is not declared failed, and `was_running` that its last listing
+    showed the job as running.
     """
     backup = held.backup
     is_unprotected = not held.has_spec or bool(held.refusal)
     advice = _held_advice(held, is_unprotected=is_unprotected, is_removed=is_removed)
     if is_slow:
-        advice = "its node is up, but has not answered in time; try again"
+        advice = "its node has not answered in time, but is not declared failed; try again"
     last_state = _last_state(backup)
     if was_running and last_state == JobState.QUEUED:
         last_state = JobState.RUNNING.value
