@@ -265,6 +265,25 @@ def stopped_job_of_a_removed_node(row):
     )
 
 
+def variables_leave_every_node(row):
+    """The job's node, the node that sent it there and the backup's holder all delete a value."""
+
+    def nodes_with_value():
+        return {
+            name
+            for name, server in row.life.servers.items()
+            for path in server.folder.rglob("*")
+            if path.is_file() and b"s3cr3t" in path.read_bytes()
+        }
+
+    row.run("n1", "job submit --name train --node n[3-4] --env SLACK_URL=s3cr3t -- true")
+    row.wait(20)
+    assert len(nodes_with_value()) == 3, nodes_with_value()
+
+    row.run("n1", "job cancel train")
+    row.until(lambda: not nodes_with_value(), seconds=150)
+
+
 def stopped_jobs_of_a_dead_node(row):
     """A node that holds stopped jobs dies, and an operator recovers its jobs on another node.
 

@@ -22,6 +22,7 @@ from tests.support.harness.agent.forked_commands import run_life
         "recovered_jobs",
         "stopped_job_of_a_removed_node",
         "stopped_jobs_of_a_dead_node",
+        "variables_leave_every_node",
         "job_of_a_dead_node",
         "larger_replacement",
         "recovery_just_after_a_stop",
