@@ -142,10 +142,10 @@ def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, release):
         return agent.get("/v1/scheduler").json()
 
     # The port hides the names of jobs until Slurm has said that they are public.
-    upgraded = {"ESNODE_NAMES_VISIBLE_TO": "127.0.0.1"}
-    for environment in (release.environment, upgraded, release.environment):
+    visible = {"ESNODE_NAMES_VISIBLE_TO": "127.0.0.1"}
+    for environment in (release.environment, {}, release.environment):
         with running_agent(
-            tmp_path, "--scheduler=slurm", PATH=str(tmp_path), **environment
+            tmp_path, "--scheduler=slurm", PATH=str(tmp_path), **environment, **visible
         ) as agent:
             wait_until(lambda: scheduler()["error"], seconds=60, why="a poll")
             status = scheduler()
