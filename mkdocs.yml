@@ -66,6 +66,7 @@ nav:
       - Containers and Kubernetes: cluster/kubernetes.md
       - Membership: cluster/membership.md
       - Maintenance: cluster/maintenance.md
+      - Upgrading: upgrade.md
       - Automatic control: cluster/control.md
       - Working from a laptop: cluster/remote.md
       - Windows and macOS: cluster/windows-macos.md

@@ -158,6 +158,29 @@ def test_pages_named_outside_the_manual_exist() -> None:
     ] == []
 
 
+def prose_of(page: Path) -> str:
+    return re.sub(r"(?s)```.*?```", "", page.read_text(encoding="utf-8"))
+
+
+def anchors_of(page: Path) -> set[str]:
+    """Return the anchors that GitHub gives a page's headings."""
+    headings = re.findall(r"(?m)^#+ (.*)", prose_of(page))
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def test_pages_outside_the_manual_have_no_broken_links() -> None:
+    pages = (*ROOT.glob("*.md"), *ROOT.glob(".ci/*.md"), *(ROOT / "tests").rglob("*.md"))
+    link = re.compile(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)")
+
+    assert [
+        (page.name, path, anchor)
+        for page in pages
+        for path, anchor in link.findall(prose_of(page))
+        for target in [page.parent / path if path else page]
+        if not target.exists() or (anchor and anchor not in anchors_of(target))
+    ] == []
+
+
 def test_source_and_test_files_named_in_the_manual_exist() -> None:
     pages = (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "tests").rglob("*.md"))
     source = re.compile(r"`((?:esnode|cluster|simulations|tests|deploy|\.ci)/[\w./-]+)`")
