@@ -11,26 +11,21 @@ import json
 import re
 import textwrap
 import tomllib
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from types import NoneType, UnionType
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any
 
 import click
+from json_schemas import describe_documents, document_types
 from openapi import access_of, describe_api
 
-from cluster.status.conditions import ConditionDocument
 from esnode.cli import cli
 from esnode.config import KEYS, Key
 from esnode.control.policy.schema import json_schema
-from esnode.insights.accounting.report import Report
 from esnode.jobs.model import spec
 from esnode.jobs.model.spec_parser import plain_value
 from esnode.model.codes import EventCode, ReasonCode, warning_meanings
-from esnode.model.documents.capacity import RackCapacity
-from esnode.model.documents.cluster import ClusterStatus
-from esnode.model.documents.power import NodePowerStatus, SitePlanDocument
-from esnode.model.documents.status import NodeStatus
 from esnode.model.routes.route import Role, Route
 from esnode.model.routes.table import ROUTES
 from esnode.telemetry.metrics import GROUPS, METRICS, PROFILES, Metric
@@ -89,7 +84,7 @@ METRICS_HEAD = """\
 `/metrics` serves the Prometheus text format or OpenMetrics. Unsupported and stale values are
 absent, never 0. Counters come from the kernel or device unless their description says otherwise.
 
-- **Aliases**: each metric lists its [names in other exporters](#names-of-other-exporters).
+- **Aliases**: the [names of other exporters](#names-of-other-exporters) are listed at the end.
 - **Filtering**: use `?collect[]=gpu&collect[]=power`, `?exclude[]=cluster` or `?profile=NAME`
   ({profiles}). The sections below are the collector names.
 - **Cardinality**: a family has at most `metrics_series_max` series. New series beyond that are
@@ -117,9 +112,9 @@ A test checks this list against the default collectors of node_exporter 1.5.
 PREDECESSOR_HEAD = """\
 ## ESNODE-Core metrics
 
-Every metric of the predecessor, given `metric_aliases = ["esnode-core"]` and, for the `_compat`
-names, `k8s_mode = true`. Some
-[differ in meaning](monitoring/other-exporters.md#from-esnode-core).
+The predecessor's metrics keep their names, or have an [alias](#esnode-core-the-predecessor) above.
+The aliases need `metric_aliases = ["esnode-core"]`, and the `_compat` names `k8s_mode = true`. Some
+metrics [differ in meaning](monitoring/other-exporters.md#from-esnode-core). These are not served:
 """
 
 FAULTS_HEAD = """\
@@ -154,6 +149,13 @@ a fallback is active, or there is another alarm |
 | 4 | Permission denied |
 | 5 | The node is isolated from the rest of the cluster |
 """
+
+COMMON_HEAD = """\
+## Common options
+
+Each command below names those of these options that it takes.
+"""
+COMMON_OPTIONS = ("--socket", "--operator-dir", "--cluster", "--yes", "--dry-run")
 
 REPLACED_HEAD = """\
 ## Second names
@@ -208,20 +210,19 @@ A document names its format in the key `schema`. A later release can add keys, a
 omits them. An unknown value is `null`, never 0. [This table](compatibility.md#legacy-words)
 explains older words in keys, such as `currency`.
 
+## Keys and types
+
+[`documents.schema.json`](documents.schema.json) is a JSON Schema with the keys and types of every
+document that has a *Definition* below. Their keys are [stable](compatibility.md). The schema
+validates a document by its key `schema`. To look up a document's keys, read its definition:
+
+    jq '."$defs".NodeStatus.properties' documents.schema.json
+
 ## Schemas
 
 [Commands](cli.md) print these with `--json`. See also the [routes](http-api.md) and the
 [state directory](state-directory.md).
 """
-
-DOCUMENTS = {
-    "Node status": ("esnode.status/1", NodeStatus),
-    "Cluster status": ("esnode.cluster_status/1", ClusterStatus),
-    "Power status": ("esnode.power/1", NodePowerStatus),
-    "Power capacity": ("esnode.power_capacity/1", RackCapacity),
-    "Site plan": ("esnode.site_plan/1", SitePlanDocument),
-    "Usage report": ("esnode.report/1", Report),
-}
 
 CODES_HEAD = """\
 # Codes
@@ -374,14 +375,6 @@ def unit(metric: Metric) -> str:
     return next((word for suffix, word in _UNITS if name.endswith(suffix)), "")
 
 
-def old_names(metric: Metric) -> Iterator[str]:
-    """Yield the metric's aliases, each with its alias set."""
-    for alias_set, aliases in ALIASES.items():
-        for alias in aliases:
-            if alias.successor == metric.name:
-                yield f"`{alias.name}` ({alias_set})"
-
-
 def labels(metric: Metric) -> str:
     """Format the metric's labels."""
     return ", ".join(f"`{label}`" for label in metric.labels)
@@ -397,11 +390,10 @@ def describe_metrics(metrics: Iterable[Metric]) -> Iterator[str]:
             labels(metric),
             ", ".join(name for name, chosen in PROFILES.items() if chosen.takes(metric)),
             metric.help,
-            "<br>".join(old_names(metric)),
         ]
         for metric in metrics
     )
-    return table(["Name", "Type", "Unit", "Labels", "Profiles", "Meaning", "Aliases"], rows)
+    return table(["Name", "Type", "Unit", "Labels", "Profiles", "Meaning"], rows)
 
 
 def describe_aliases(aliases: Iterable[Metric]) -> Iterator[str]:
@@ -428,18 +420,10 @@ def describe_not_served() -> Iterator[str]:
 
 
 def describe_predecessor() -> Iterator[str]:
-    """Each of the predecessor's families: how it is served, or why not."""
+    """A table of the predecessor's families that are not served."""
     document = tomllib.loads((TOOLS / "predecessor.toml").read_text(encoding="utf-8"))
-    ours = {metric.name for metric in METRICS}
-    old = {metric.name: metric for metric in (*ALIASES["esnode-core"], *KUBERNETES)}
-    rows = []
-    for number, name in enumerate(document["names"], start=1):
-        if name in document["absent"]:
-            how = f"not served: {document['absent'][name]}"
-        else:
-            how = "the same name" if name in ours else f"alias of `{old[name].successor}`"
-        rows.append([str(number), f"`{name}`", how])
-    return table(["", "Name", "In esnode"], rows)
+    rows = ([f"`{name}`", reason] for name, reason in document["absent"].items())
+    return table(["Name", "Reason"], rows)
 
 
 def render_metrics() -> str:
@@ -481,7 +465,7 @@ def render_faults() -> str:
     return "\n".join([FAULTS_HEAD.format(count=len(faults)), *table(header, rows), ""])
 
 
-def describe_option(option: click.Option) -> list[str]:
+def describe_option(option: click.Option) -> tuple[str, str]:
     """Return the table row of one option."""
     value = option.metavar or (option.name or "").upper()
     if isinstance(option.type, click.Choice) and not option.metavar:
@@ -493,7 +477,7 @@ def describe_option(option: click.Option) -> list[str]:
         text += f" Default: {option.default}."
     if option.required:
         text += " Required."
-    return [f"`{names}`" if option.is_flag else f"`{names} {value}`", text.strip()]
+    return f"`{names}`" if option.is_flag else f"`{names} {value}`", text.strip()
 
 
 def describe_argument(argument: click.Argument) -> str:
@@ -515,7 +499,34 @@ def commands(group: click.Group, path: str = "esnode") -> Iterator[tuple[str, cl
                 yield from commands(command, f"{path} {name}")
 
 
-def describe_command(path: str, command: click.Command) -> Iterator[str]:
+def option_rows(path: str, command: click.Command) -> list[tuple[str, str]]:
+    """Return the table rows of a command's options."""
+    settings = {flag for key in KEYS.values() for flag in (key.flag, *key.flag_aliases)}
+    omitted = {"--help", "--output", *(settings if path == "esnode agent" else ())}
+    return [
+        describe_option(option)
+        for option in command.params
+        if isinstance(option, click.Option)
+        and not option.hidden
+        and omitted.isdisjoint(option.opts)
+    ]
+
+
+def common_rows() -> dict[tuple[str, str], str]:
+    """Return the usual row of each common option, with the option's name.
+
+    A command that describes such an option differently keeps its own row.
+    """
+    counts = Counter(row for path, command in commands(cli) for row in option_rows(path, command))
+    return {
+        next(row for row, _ in counts.most_common() if row[0].strip("`").split()[0] == name): name
+        for name in COMMON_OPTIONS
+    }
+
+
+def describe_command(
+    path: str, command: click.Command, common: dict[tuple[str, str], str]
+) -> Iterator[str]:
     """Yield the paragraphs of one command."""
     arguments = [describe_argument(p) for p in command.params if isinstance(p, click.Argument)]
     if arguments:
@@ -525,22 +536,18 @@ def describe_command(path: str, command: click.Command) -> Iterator[str]:
             yield f"```text\n{textwrap.dedent(paragraph[2:])}\n```"
         else:
             yield paragraph
-    settings = {flag for key in KEYS.values() for flag in (key.flag, *key.flag_aliases)}
-    omitted = {"--help", "--output", *(settings if path == "esnode agent" else ())}
-    rows = [
-        describe_option(option)
-        for option in command.params
-        if isinstance(option, click.Option)
-        and not option.hidden
-        and omitted.isdisjoint(option.opts)
-    ]
-    if rows:
-        yield "\n".join(table(["Option", "Description"], rows))
+    rows = option_rows(path, command)
+    if own := [row for row in rows if row not in common]:
+        yield "\n".join(table(["Option", "Description"], own))
+    if names := [f"`{name}`" for row, name in common.items() if row in rows]:
+        yield f"[Common options](#common-options): {', '.join(names)}."
 
 
 def render_cli() -> str:
     """Render `cli.md`."""
-    parts, first_names = [CLI_HEAD.rstrip()], dict[click.Command, str]()
+    common, first_names = common_rows(), dict[click.Command, str]()
+    parts = [CLI_HEAD.rstrip(), COMMON_HEAD.rstrip()]
+    parts.append("\n".join(table(["Option", "Description"], common)))
     replaced = {
         f"{path} {name}": replacement
         for path, group in (("esnode", cli), *commands(cli))
@@ -552,7 +559,7 @@ def render_cli() -> str:
         parts.append(f"{'##' if path.count(' ') == 1 else '###'} {path}")
         first = first_names.setdefault(command, path)
         if first == path:
-            parts += describe_command(path, command)
+            parts += describe_command(path, command, common)
         else:
             parts.append(f"The same as [`{first}`](#{first.replace(' ', '-')}).")
     rows = [
@@ -589,69 +596,22 @@ def render_http() -> str:
     return "\n".join(lines)
 
 
-def json_type(hint: Any, nested: list[type]) -> str:
-    """Describe a type hint in JSON terms, and append the typed objects in it to `nested`."""
-    if is_typeddict(hint):
-        nested.append(hint)
-        return f"[{hint.__name__}](#{hint.__name__.lower()})"
-    origin, arguments = get_origin(hint), get_args(hint)
-    if origin in (Union, UnionType):
-        types = [json_type(argument, nested) for argument in arguments]
-        return (", or " if " of " in types[0] else " or ").join(types)
-    if origin is Literal:
-        return " or ".join(f"`{value}`" for value in arguments)
-    if origin is tuple:
-        return f"[{', '.join(json_type(argument, nested) for argument in arguments)}]"
-    if origin is list:
-        return f"list of {json_type(arguments[0], nested)}"
-    if origin is dict:
-        return "object" if arguments[1] is Any else f"map of {json_type(arguments[1], nested)}"
-    names = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
-    return names[hint]
-
-
-def describe_keys(kind: Any, nested: list[type]) -> Iterator[str]:
-    """Yield the table of a typed object's keys. Adjacent keys of one type share a row."""
-    hints = get_type_hints(kind, localns={"ConditionDocument": ConditionDocument})
-    rows: list[list[str]] = []
-    for key, hint in hints.items():
-        text = json_type(hint, nested) + ("; optional" if key in kind.__optional_keys__ else "")
-        if rows and rows[-1][1] == text:
-            rows[-1][0] += f", `{key}`"
-        else:
-            rows.append([f"`{key}`", text])
-    yield from table(["Key", "Type"], rows)
-
-
 def render_json() -> str:
     """Render `json.md`."""
-    api = read_api()
+    api, types = read_api(), document_types()
     routes = {name: ROUTES[name].schema for part in api["routes"].values() for name in part}
     rows = [
         [
             f"`{schema}`",
+            ", ".join(f"`{kind.__name__}`" for kind in types.get(schema, ())),
             ", ".join(f"`{command}`" for command in api["commands"].get(schema, ())),
             ", ".join(f"`{route}`" for route in routes if routes[route] == schema),
             api["elsewhere"].get(schema, ""),
         ]
         for schema in sorted({*routes.values(), *api["commands"], *api["elsewhere"]} - {""})
     ]
-    lines = [JSON_HEAD, *table(["Schema", "Command", "Route", "Elsewhere"], rows), ""]
-    described: set[type] = set()
-    for title, (schema, document) in DOCUMENTS.items():
-        nested: list[type] = []
-        lines += [
-            f"## {title}\n",
-            f"The keys of `{schema}`.\n",
-            *describe_keys(document, nested),
-            "",
-        ]
-        for kind in nested:  # grows while it is read
-            if kind not in described:
-                described.add(kind)
-                lines += [f"### {kind.__name__}\n", f"{inspect.getdoc(kind)}\n"]
-                lines += [*describe_keys(kind, nested), ""]
-    return "\n".join(lines)
+    columns = ["Schema", "Definition", "Command", "Route", "Elsewhere"]
+    return "\n".join([JSON_HEAD, *table(columns, rows), ""])
 
 
 def render_codes() -> str:
@@ -731,6 +691,7 @@ PAGES = {
     "cli.md": render_cli,
     "http-api.md": render_http,
     "json.md": render_json,
+    "documents.schema.json": lambda: json.dumps(describe_documents(), indent=1) + "\n",
     "codes.md": render_codes,
     "openapi.json": lambda: json.dumps(describe_api(read_api()), indent=1) + "\n",
     "job-fields.md": render_job_fields,

@@ -1,17 +1,13 @@
 """Builds the OpenAPI description from `api.toml` and the document types, for `generate.py`."""
 
 import re
-import sys
 from collections.abc import Callable
 from typing import Any, NotRequired, TypedDict
 
 import msgspec
+from json_schemas import describe_types, names_format
 
-from cluster.status.conditions import ConditionDocument
 from esnode import __version__
-from esnode.model.documents.cluster import ClusterStatus
-from esnode.model.documents.control import ControlStatus
-from esnode.model.documents.status import NodeStatus
 from esnode.model.routes.cluster import READ_FROM_NODE
 from esnode.model.routes.jobs import FORWARD_REQUEST
 from esnode.model.routes.route import Route
@@ -49,16 +45,8 @@ class Error(TypedDict):
 
 def describe_api(api: dict[str, Any]) -> dict[str, Any]:
     """Return the OpenAPI 3.1 document for the contents of `api.toml`."""
-    for document in (
-        NodeStatus,
-        ClusterStatus,
-        ControlStatus,
-    ):  # imported only for type checking there
-        vars(sys.modules[document.__module__])["ConditionDocument"] = ConditionDocument
     documents = [Error, *(route.document for route in DECLARED)]
-    (error, *references), schemas = msgspec.json.schema_components(
-        documents, ref_template=_REFERENCE, schema_hook=_describe_open_value
-    )
+    (error, *references), schemas = describe_types(documents, _REFERENCE)
     responses: dict[str, list[dict[str, Any]]] = {name: [] for name in ROUTES}
     for declared, reference in zip(DECLARED, references, strict=True):
         responses[declared.name].append(_document(declared.schema, reference))
@@ -83,13 +71,6 @@ def describe_api(api: dict[str, Any]) -> dict[str, Any]:
             "responses": {"Error": _response("An error", {_JSON: error})},
         },
     }
-
-
-def _describe_open_value(kind: type) -> dict[str, Any]:
-    """Describe `object`, the type of the values in an audit entry."""
-    if kind is not object:
-        raise NotImplementedError
-    return {"description": "Any JSON value."}
 
 
 def _relayed(
@@ -149,8 +130,7 @@ def _response(description: str, content: dict[str, Any]) -> dict[str, Any]:
 def _document(schema: str, reference: dict[str, Any]) -> dict[str, Any]:
     if not schema:
         return reference
-    named = {"type": "object", "properties": {"schema": {"const": schema}}, "required": ["schema"]}
-    return named | reference
+    return names_format(schema) | reference
 
 
 def _object(fields: dict[str, Any]) -> dict[str, Any]:

@@ -10,13 +10,16 @@ from types import ModuleType
 
 import click
 import pytest
+from jsonschema import Draft202012Validator
 
+from esnode.agent.api.status import describe
 from esnode.cli import cli
 from esnode.config import KEYS
 from esnode.model.routes.table import DECLARED, ROUTES
 from esnode.telemetry.degradation import KINDS
 from esnode.telemetry.metrics import served_metrics
 from tests.architecture.source_files import PACKAGES, ROOT, files
+from tests.support.builders.snapshots import rich_snapshot
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +47,7 @@ def generator() -> ModuleType:
         "job-fields.md",
         "codes.md",
         "openapi.json",
+        "documents.schema.json",
     ],
 )
 def test_generated_pages_are_up_to_date(generator: ModuleType, name: str) -> None:
@@ -120,6 +124,17 @@ def test_openapi_description_is_valid_and_has_the_documented_parameters(
         query = {name.rstrip("!") for name in details.get("query", ())}
         assert set(re.findall(r"`\?([^=`]+)=", text)) <= query, route
         assert "Body:" not in text or details["body"], route
+
+
+def test_published_schema_checks_a_document_by_its_format() -> None:
+    schema = json.loads((ROOT / "docs" / "documents.schema.json").read_text(encoding="utf-8"))
+    status = describe(rich_snapshot(), hostname="n1", unix_seconds=2e9, uptime_seconds=1)
+    document = json.loads(json.dumps(status))
+    validator = Draft202012Validator(schema)
+
+    validator.validate(document)
+    assert not validator.is_valid(document | {"cpu_cores": "many"})
+    assert not validator.is_valid(document | {"schema": "esnode.report/1"})
 
 
 def test_json_reference_lists_exactly_the_schemas_in_the_source(generator: ModuleType) -> None:
