@@ -20,6 +20,7 @@ nav:
       - One machine: one-machine.md
       - Tutorial: tutorial.md
       - Platforms and support: platform-matrix.md
+      - Benchmarks: benchmarks.md
       - Troubleshooting: troubleshooting.md
   - Power:
       - How rack power works: power/how-it-works.md
@@ -86,8 +87,9 @@ nav:
       - Compatibility: compatibility.md
   - For contributors:
       - Architecture: architecture.md
+      - Power proofs and methods: internals/power-proofs.md
       - Protocol: protocol.md
       - Identity: identity.md
       - Simulation: simulation.md
-      - Benchmarks: benchmarks.md
+      - Test coverage: internals/test-coverage.md
       - Design decisions: decisions/index.md

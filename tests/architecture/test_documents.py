@@ -199,7 +199,7 @@ def test_pages_outside_the_manual_have_no_broken_links() -> None:
 def test_source_and_test_files_named_in_the_manual_exist() -> None:
     pages = (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "tests").rglob("*.md"))
     source = re.compile(r"`((?:esnode|cluster|simulations|tests|deploy|\.ci)/[\w./-]+)`")
-    # The platform matrix gives its paths below `tests`.
+    # The page on test coverage gives its paths below `tests`.
     test = re.compile(r"`((?:e2e|integration|unit)/[\w./-]+)`")
     node_label = "esnode/rack"
 

@@ -14,7 +14,8 @@ Terms:
 - A donor *debits* shares to its *outbox* and sends a *grant*. The recipient *credits* them.
 - An *incarnation* is one run of the agent. `closing` defines epochs and retirements.
 
-The invariants are numbered as in `docs/power-safety.md`. I4, the gate, is outside the ledger.
+The invariants are numbered as in `docs/internals/power-proofs.md`. I4, the gate, is outside the
+ledger.
 
 Guarantee: the enforced caps above the floors, summed over the domain, never exceed its budget.
 
