@@ -8,7 +8,7 @@ from esnode.base.user_checks import check_user_files, files_deadline
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.job import Job
-from esnode.jobs.model.project import Project, project_of
+from esnode.jobs.model.project import NOT_STORED, Project, project_of
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.submitted_files import with_file_variables, with_project
 from esnode.jobs.process.file_versions import present_file_variables
@@ -81,9 +81,10 @@ class FileKeeper:
             if project is None:
                 return PresentFiles(variables, changed)
             renewal = await self._renew(job, project, batch)
+            checksum = NOT_STORED if project.files_checksum and renewal.problem else ""
             spec = with_project(
                 with_file_variables(job.spec, variables),
-                project._replace(marker=renewal.marker),
+                project._replace(marker=renewal.marker, files_checksum=checksum),
                 keeps_files=renewal.has_files,
             )
             return PresentFiles(
@@ -108,5 +109,5 @@ def _renewal_warning(problem: str) -> str | None:
         return None
     return (
         f"the job now keeps only its scripts, because the project cannot be stored: {problem}. "
-        "It reads all other files as they are at each start."
+        "Until its next resume, it reads all other files as they are at each start."
     )

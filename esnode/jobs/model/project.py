@@ -16,6 +16,8 @@ MARKER_NAME = re.compile("[0-9a-f]{8}-[0-9a-f]{24}")
 """Begins with the *origin*, which stands for the agent that got the submission."""
 _MARKER_PATH = re.compile(rf"/{re.escape(STORE_PREFIX)}[0-9]+/{MARKER_NAME.pattern}\Z")
 _CHARACTERS_MAX = 32_000
+NOT_STORED = "not-stored"
+"""A `files_checksum` that matches no files. A resume failed to store them; the next retries."""
 
 
 class Project(NamedTuple):

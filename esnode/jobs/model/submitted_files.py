@@ -48,6 +48,7 @@ def with_file_variables(spec: JobSpec, variables: Mapping[str, str]) -> JobSpec:
 def with_project(spec: JobSpec, project: Project, *, keeps_files: bool) -> JobSpec:
     """Return the spec with a reference to its project. Its files must be recorded already."""
     environment = dict(spec.environment)
-    checksum = files_checksum(caller_process(environment).files) if keeps_files else ""
-    environment[PROJECT_VARIABLE] = project._replace(files_checksum=checksum).encode()
+    if keeps_files:
+        project = project._replace(files_checksum=files_checksum(caller_process(environment).files))
+    environment[PROJECT_VARIABLE] = project.encode()
     return replace(spec, environment=tuple(sorted(environment.items())))

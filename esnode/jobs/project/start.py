@@ -17,6 +17,7 @@ from esnode.jobs.project.rules import Action
 from esnode.jobs.project.store import KeptFile, Store, digest_of, own_list_name, read_job_list
 
 _NAMED_MAX = 5
+_NO_STORE = (FileNotFoundError, NotADirectoryError)
 
 
 class SubmittedFiles(NamedTuple):
@@ -126,11 +127,17 @@ def restore_files(submitted: SubmittedFiles, mounter: Mounter) -> StartReport:
 
 def has_lost_file(submitted: SubmittedFiles) -> bool:
     """Whether a later start could not give the job one of its files as submitted."""
+    kept = None
     try:
         kept = _read_kept_project(submitted)
         if kept:
             for name in kept.edited:
                 kept.store.content(kept.files[name].digest)
+    except _NO_STORE:
+        # A job that needs no marker may run in a copy of its project, with only its scripts kept.
+        project = project_of(submitted.project)
+        if kept or (project and project.needs_marker):
+            return True
     except OSError:
         return True
     for path, packed in submitted.scripts.items():
@@ -158,7 +165,7 @@ def _read_kept_project(submitted: SubmittedFiles) -> _KeptProject | None:
 def _kept_project(submitted: SubmittedFiles, report: StartReport) -> _KeptProject | None:
     try:
         return _read_kept_project(submitted)
-    except (FileNotFoundError, NotADirectoryError):
+    except _NO_STORE:
         report.notes.append(
             "warning: this node does not have the stored files of the job's project, so only the "
             "command's scripts are as submitted"

@@ -170,6 +170,24 @@ def test_a_resume_that_cannot_store_the_project_says_so_and_runs_the_fix(user, t
     assert markers(tmp_path) == {marker}
 
 
+def test_a_later_resume_stores_the_project_that_an_earlier_one_could_not(user, tmp_path):
+    write_files(tmp_path, {"model.py": "SIZE = 1 / 0"})
+    job, _ = user.submit(*TRAIN)
+    user.wait_for(job, "failed")
+    git_config = (tmp_path / ".git/config").read_text()
+    (tmp_path / ".git/config").write_text("[broken")
+    for _ in range(2):
+        assert "keeps only its scripts" in user.job("resume", "--restart", job).stderr
+        user.wait_for(job, "failed")
+    (tmp_path / ".git/config").write_text(git_config)
+    write_files(tmp_path, {"model.py": "SIZE = 2"})
+
+    done = user.job("resume", "--restart", job)
+
+    assert done.stderr == f"note: the resume takes the present version of {tmp_path}/model.py\n"
+    assert last_line(user, job) == "2 old old"
+
+
 def test_a_submission_prunes_old_markers_except_those_of_resumable_jobs(user, tmp_path):
     user.wait_for(user.submit(*TRAIN)[0], "succeeded")
     (of_finished,) = markers(tmp_path)
