@@ -2,6 +2,7 @@
 
 import json
 import os
+import sys
 from contextlib import ExitStack, contextmanager
 
 import pytest
@@ -16,6 +17,7 @@ from esnode.jobs.model.spec_parser import spec_of
 from esnode.jobs.model.stored_spec import encode_stored_spec
 from tests.support.builders.job_fields import spec_with_field
 from tests.support.builders.job_records import NOW, SPEC, ended, submitted
+from tests.support.builders.projects import write_files
 from tests.support.fakes.chat_services import chat_services
 from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
 
@@ -124,6 +126,39 @@ def test_an_update_and_a_retry_survive_a_rollback(tmp_path, release):
         assert node.document(failing)["state"] == "stopped"
     with node.running({}):
         assert node.document(failing)["spec"]["retries"] == 2
+
+
+@pytest.mark.parametrize(
+    ("starts_under_release", "kept_result"), [(True, "old new"), (False, "old old")]
+)
+def test_kept_and_live_files_survive_a_rollback(
+    tmp_path, release, starts_under_release, kept_result
+):
+    """The release keeps only the script, and leaves the project for a later upgrade."""
+    node = Node(tmp_path, "")
+    node.flags = node.flags[:1]
+    with ExitStack() as stack:
+        stack.callback((tmp_path / "open").touch)
+        with node.running({}):
+            node.submit("--gpus=2", "--", "sh", "-c", "until [ -e open ]; do sleep 0.1; done")
+            write_project(tmp_path, "old")
+            kept = node.submit("--gpus=1", "--", sys.executable, "train.py")
+            live = node.submit("--gpus=1", "--live-files", "--", sys.executable, "train.py")
+        write_project(tmp_path, "new")
+        if not starts_under_release:
+            with node.running(release.environment):
+                assert node.document(kept)["state"] == node.document(live)["state"] == "queued"
+        with node.running(release.environment if starts_under_release else {}):
+            (tmp_path / "open").touch()
+            node.run("job", "wait", kept, live)
+            results = [node.run("job", "logs", job).splitlines()[-1] for job in (kept, live)]
+
+    assert results == [kept_result, "new new"]
+
+
+def write_project(folder, version):
+    script = f"import model; print('{version}', model.VERSION)"
+    write_files(folder, {"train.py": script, "model.py": f"VERSION = '{version}'"})
 
 
 READ_SPECS = """
