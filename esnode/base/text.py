@@ -35,6 +35,13 @@ def size(value: object) -> str:
     return f"{amount:.0f} {unit}" if unit == "B" or amount >= 100 else f"{amount:.1f} {unit}"
 
 
+def room_size(size_bytes: int) -> str:
+    """Format free room like `size`, but rounded down, so that a request for that figure fits."""
+    unit_bytes = 1024 ** min(4, max(0, size_bytes.bit_length() - 1) // 10)
+    steps = 1 if size_bytes >= 100 * unit_bytes else 10
+    return size(size_bytes * steps // unit_bytes / steps * unit_bytes)
+
+
 def stated_size(size_bytes: int) -> str:
     """Format a size that a user gave, in the unit that they probably used: "6 GB" or "6.0 GiB"."""
     if size_bytes % 10**6 or size_bytes % 2**20 == 0:

@@ -262,7 +262,8 @@ def jobs(
             return {**document, "jobs": selected(document["jobs"])}
 
     def read() -> ClusterJobList:
-        document = _fetch_jobs(endpoint, is_all=is_all)
+        user = min(wanted_users) if len(wanted_users) == 1 else ""
+        document = _fetch_jobs(endpoint, is_all=is_all, user=user)
         with parsing_response(endpoint.shown):
             if node is not None:
                 document = of_node(document, node)
@@ -467,10 +468,9 @@ def _print(
     return document
 
 
-def _fetch_jobs(endpoint: "AgentEndpoint", *, is_all: bool) -> ClusterJobList:
-
+def _fetch_jobs(endpoint: "AgentEndpoint", *, is_all: bool, user: str = "") -> ClusterJobList:
     return fetch_cluster_jobs(
-        endpoint, is_all=is_all, timeout_seconds=_TIMEOUT_SECONDS, may_be_standalone=True
+        endpoint, is_all=is_all, timeout_seconds=_TIMEOUT_SECONDS, may_be_standalone=True, user=user
     )
 
 

@@ -146,10 +146,10 @@ class JobNotices:
                 self._has_news = trio.Event()
                 await self._has_news.wait()
             await trio.sleep(GATHER_SECONDS)
-            if ends := self._ends_to_tell():
-                await self._tell(ends)
+            if ends := self._ends_to_send():
+                await self._send_ends(ends)
 
-    def _ends_to_tell(self) -> dict[tuple[str, float], Job]:
+    def _ends_to_send(self) -> dict[tuple[str, float], Job]:
         """Return the due ends of the users who may get a message now. The others' ends gather."""
         now = unix_seconds()
         # The upper bound keeps a backward step of the clock from silencing a user.
@@ -161,20 +161,22 @@ class JobNotices:
         unfinished = self._work.job_table.held(*OWNED_PHASES)
         expect_more = {job.owner.uid for job in unfinished if job.spec and job.spec.notifies}
 
-        def may_tell(uid: int) -> bool:
+        def may_notify(uid: int) -> bool:
             used_count = (self._refilled_at.get(str(uid), now) - now) / _REFILL_SECONDS
             kept_count = _KEPT_FOR_LAST_COUNT if uid in expect_more else 0
             return used_count + 1 <= _BURST_COUNT - kept_count
 
-        return {end: job for end, job in self._due.items() if may_tell(job.owner.uid)}
+        return {end: job for end, job in self._due.items() if may_notify(job.owner.uid)}
 
-    async def _tell(self, ends: dict[tuple[str, float], Job]) -> None:
+    async def _send_ends(self, ends: dict[tuple[str, float], Job]) -> None:
         before = {webhook: set(accepted) for webhook, accepted in self._accepted.items()}
         async with trio.open_nursery() as nursery:
             for webhook in self._webhooks:
                 nursery.start_soon(self._deliver, webhook, ends)
-        told = (end for hook in self._webhooks for end in self._accepted[hook] - before[hook])
-        for uid in {str(ends[end].owner.uid) for end in told}:
+        accepted_ends = (
+            end for hook in self._webhooks for end in self._accepted[hook] - before[hook]
+        )
+        for uid in {str(ends[end].owner.uid) for end in accepted_ends}:
             self._refilled_at[uid] = self._refilled_at.get(uid, unix_seconds()) + _REFILL_SECONDS
         await self._record(set.intersection(*self._accepted.values()))
 

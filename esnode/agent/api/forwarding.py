@@ -3,7 +3,7 @@
 import json
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 import trio
@@ -12,9 +12,11 @@ from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
 from esnode.agent.api.access.recorder import AccessRecorder
 from esnode.agent.api.access.requests import AUTHORIZED_AS, Origin
-from esnode.agent.api.jobs import authorize, describe_power_cap, id_of, request_caller
+from esnode.agent.api.jobs import NotAllowed, authorize, describe_power_cap, id_of, request_caller
+from esnode.agent.api.query_string import parse_query
 from esnode.agent.api.request_body import json_body
 from esnode.agent.api.web import (
+    HIDES_NAMES,
     App,
     Receive,
     Request,
@@ -39,20 +41,40 @@ from esnode.jobs.cluster.queries.forwarding_wire import (
 )
 from esnode.jobs.cluster.queries.locating import LOCATE, locate, matching
 from esnode.jobs.cluster.service import MigrationService
-from esnode.model.documents.jobs import JobAudit, JobLocations
-from esnode.model.routes.jobs import FORWARD_REQUEST, JOB_AUDIT, LOCATE_JOB
+from esnode.jobs.model.job_query import JobQuery
+from esnode.jobs.model.name_patterns import is_pattern
+from esnode.model.documents.jobs import FoundJobs, JobAudit, JobLocations
+from esnode.model.routes.jobs import FIND_JOBS, FORWARD_REQUEST, JOB_AUDIT, LOCATE_JOB
 from esnode.model.routes.route import Interface, Route
 
 AUDIT_ENTRIES_MAX = 200
 _SEARCH_CHARACTERS_MAX = 256
 
 
+class _FindOptions(msgspec.Struct):
+    me: bool = False
+    wait: Annotated[float, msgspec.Meta(gt=0, le=60)] = 15.0
+
+
 def add_forwarding_routes(
     app: App, migration_service: MigrationService, audit_folder: Path
 ) -> None:
-    """Add the routes that locate a job, forward a request and read a job's audit entries."""
+    """Add the routes that find jobs, forward a request and read a job's audit entries."""
     peers = migration_service.peers
     workloads = migration_service.outbound.work
+
+    @app.serve(FIND_JOBS)
+    async def find_jobs(request: Request) -> FoundJobs:
+        query = parse_query(request, JobQuery)
+        options = parse_query(request, _FindOptions)
+        caller = await name_of(request_caller(request).uid)
+        # A pattern would let a caller spell out a hidden name.
+        may_reveal = query.users or is_pattern(query.words)
+        if options.me or (may_reveal and request.scope.get(HIDES_NAMES)):
+            if query.users and not options.me and caller not in query.users.split(","):
+                raise NotAllowed("permission denied: other users' jobs are private on this site")
+            query = msgspec.structs.replace(query, users=caller)
+        return await migration_service.finder.find(query, caller, options.wait)
 
     @app.serve(LOCATE_JOB)
     async def locate_job(request: Request) -> JobLocations | Response:

@@ -6,6 +6,7 @@ job. A job's `whereabouts` are its state on every node, and its `trace` follows 
 its last known node.
 """
 
+import re
 from typing import TypedDict
 
 from cluster.base.errors import Malformed
@@ -13,7 +14,7 @@ from cluster.base.ids import NodeId
 from esnode.agent.api.access.requests import set_unchanged
 from esnode.agent.api.jobs import authorize, id_of, owner_of, request_caller, set_job_subject
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string
-from esnode.agent.api.web import App, Request, Response, error_response, json_response
+from esnode.agent.api.web import HIDES_NAMES, App, Request, Response, error_response, json_response
 from esnode.base.inputs.names import fold_name
 from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import refusal_code
@@ -30,12 +31,12 @@ from esnode.jobs.cluster.queries.document import (
     describe_trace,
     describe_whereabouts,
 )
+from esnode.jobs.cluster.queries.listing_wire import JobListRequest
 from esnode.jobs.cluster.queries.tracing import trace
 from esnode.jobs.cluster.queue.folder_check import why_tied_to_node
 from esnode.jobs.cluster.service import MigrationRefused, MigrationService
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.outbound import OutboundMigration
-from esnode.jobs.model.ids import is_job_id
 from esnode.jobs.model.program import NO_PROGRAM
 from esnode.jobs.model.spec_parser import submitted_spec
 from esnode.model.documents.gpus import ClusterGpus
@@ -102,12 +103,16 @@ def add_migration_views(
         """Public, because peers return no more than their `/v1/jobs` shows."""
         is_all = request.query_params.get("all") == "1"
         job_id = request.query_params.get("job", "")
-        job_id = job_id if is_job_id(job_id) else ""
+        job_id = job_id if re.fullmatch("[0-9a-z]{8,26}", job_id) else ""
+        # The selection would tell a caller from whom names are hidden whose job is whose.
+        user = "" if request.scope.get(HIDES_NAMES) else request.query_params.get("user", "")[:63]
         if request.query_params.get("standalone") == "1" and migration_service.peers.own() is None:
-            return describe_standalone_jobs(migration_service.listing, is_all=is_all, job_id=job_id)
+            return describe_standalone_jobs(
+                migration_service.listing, JobListRequest(is_all, job_id, user)
+            )
         try:
             listing = await migration_service.listing.list_jobs(
-                is_all=is_all, rack=_rack_of(request), job_id=job_id
+                is_all=is_all, rack=_rack_of(request), job_id=job_id, user=user
             )
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, refusal_code(str(failed)))

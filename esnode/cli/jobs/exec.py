@@ -34,7 +34,8 @@ from esnode.model.documents.jobs import JobTerminal
 from esnode.model.job_states import Phase
 from esnode.model.routes.jobs import EXEC_IN_JOB, JOB_TERMINAL
 from esnode.sdk.base.session import Session
-from esnode.sdk.jobs.job_search import LocatedJob, locate_job
+from esnode.sdk.jobs.found_jobs import LocatedJob
+from esnode.sdk.jobs.job_search import locate_job
 
 _OPEN_SECONDS = 30.0
 _OPEN_POLL_SECONDS = 0.05

@@ -19,7 +19,7 @@ from esnode.cli.shared.params import SIZE
 from esnode.jobs.model.log_epochs import split_epochs
 from esnode.model.job_states import JobState, Phase
 from esnode.model.routes.jobs import JOB_LOGS
-from esnode.sdk.jobs.job_search import JobNode
+from esnode.sdk.jobs.found_jobs import JobNode
 from esnode.sdk.jobs.jobs import fetch_job, fetch_trace, location_hint
 from esnode.views.text.jobs import format_state
 from esnode.views.text.text import one_line
@@ -193,7 +193,7 @@ class _Reader:
         """Yield a node's unread output."""
         from esnode.client.routes import fetch
 
-        key = node.location["node"] if node.is_remote and node.location else "local"
+        key = node.node_id if node.is_remote else "local"
         while True:
             cursor = self.cursors.get(key)
             query: Query = {"cursor": cursor} if cursor else {"tail": tail_bytes}

@@ -22,17 +22,14 @@ from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, progress_line
+from esnode.jobs.model.name_patterns import has_ranges, is_pattern
 from esnode.jobs.model.time_limits import parse_time_limit
 from esnode.model.documents.jobs import JobDocument
 from esnode.model.job_states import LIVE_PHASES, Phase
 from esnode.model.routes.jobs import CHANGE_JOBS, SET_JOB_PRIORITY, SET_JOB_TIME_LIMIT, STOP_JOB
 from esnode.sdk.base.errors import EsnodeError, NotAllowed, Unreachable, translated
-from esnode.sdk.jobs.job_search import (
-    JobNode,
-    LocatedJob,
-    locate_for_change,
-    locate_job,
-)
+from esnode.sdk.jobs.found_jobs import JobNode, LocatedJob
+from esnode.sdk.jobs.job_search import locate_for_change, locate_job
 from esnode.sdk.jobs.jobs import fetch_job, user_of
 from esnode.views.text.text import one_line
 
@@ -70,8 +67,6 @@ class Selector(NamedTuple):
     @property
     def is_bulk(self) -> bool:
         """Whether the jobs are selected by more than their exact names or IDs."""
-        from esnode.sdk.jobs.job_selection import is_pattern
-
         return bool(self.users or self.is_own or self.state or any(map(is_pattern, self.names)))
 
 
@@ -244,7 +239,9 @@ def change_jobs(
             echo(json.dumps({"id": job.id, "name": record["name"]}) if as_json else one_line(line))
         ctx.exit(code)
     sender = Sender(session, send, selector)
-    changed = sender.change_by_node(jobs, bulk) if bulk and selector.is_bulk else {}
+    # A node of 0.12.0 would read a range as a set of characters, and change other jobs.
+    is_by_node = selector.is_bulk and not any(map(has_ranges, selector.names))
+    changed = sender.change_by_node(jobs, bulk) if bulk and is_by_node else {}
     for job_id, node in changed.items() if as_json else ():
         echo(json.dumps(without_values(fetch_job(node.endpoint, job_id))))
     jobs = [job for job in jobs if job.id not in changed and job.id not in sender.unconfirmed]

@@ -36,7 +36,7 @@ from esnode.model.documents.migrations import (
 from esnode.model.job_states import ReplacementStage
 from esnode.model.routes.migration import MIGRATIONS
 from esnode.sdk.base.progress import Progress
-from esnode.sdk.jobs.job_search import LocatedJob
+from esnode.sdk.jobs.found_jobs import LocatedJob
 from esnode.sdk.jobs.scheduler_runs import find_runs
 from esnode.views.text.text import table
 

@@ -9,7 +9,7 @@ from esnode.cli.shared.forwarding import OPERATOR_DIR, forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, with_socket
 from esnode.cli.shared.plans import open_operator
 from esnode.sdk.jobs import job_search
-from esnode.sdk.jobs.job_search import LocatedJob
+from esnode.sdk.jobs.found_jobs import LocatedJob
 
 if TYPE_CHECKING:
     from esnode.sdk.operator import Operator

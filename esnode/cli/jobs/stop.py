@@ -18,6 +18,7 @@ from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.text import echo
+from esnode.jobs.model.name_patterns import is_pattern
 from esnode.model.documents.jobs import JobDocument
 from esnode.sdk.base.errors import EsnodeError, InvalidRequest
 from esnode.views.text.jobs import job_state
@@ -26,8 +27,8 @@ from esnode.views.text.text import one_line
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from esnode.sdk.jobs.found_jobs import LocatedJob
     from esnode.sdk.jobs.job_control import ResumePlan, StopPlan
-    from esnode.sdk.jobs.job_search import LocatedJob
     from esnode.sdk.operator import Operator
 
 
@@ -171,7 +172,6 @@ def resume(
       esnode job resume --restart 'sweep*'
     """
     from esnode.sdk.jobs.job_control import resume_plan
-    from esnode.sdk.jobs.job_selection import is_pattern
 
     operator = job_operator(ctx, socket_path)
     with all_or_none(jobs, "resumed"):

@@ -30,18 +30,17 @@ def prune_stores(session: Session, submitted: Iterable[JobSpec]) -> None:
 
 def _needed_markers(session: Session) -> set[str] | None:
     """Return the markers of the user's jobs that may start again; None if some are unknown."""
-    from cluster.base import system
     from esnode.cli.shared.text import echo
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.model.job_states import Phase
     from esnode.sdk.base.errors import EsnodeError
-    from esnode.sdk.jobs.job_selection import select_with_ended
+    from esnode.sdk.jobs.job_selection import select_own_with_ended
     from esnode.sdk.jobs.jobs import fetch_job
 
     echo("removing the stored files of jobs that ended long ago ...", err=True)
     markers = set()
     try:
-        jobs, unreachable = select_with_ended(session, ["*"], [system.user_name()])
+        jobs, unreachable = select_own_with_ended(session)
         if unreachable:
             return None
         for row, located in jobs:

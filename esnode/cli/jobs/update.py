@@ -172,9 +172,9 @@ def _present_files(
 def _resume_command(session: "Session", job: JobDocument) -> str:
     """Return the command that resumes a job, and the jobs that have failed for lack of it."""
     from esnode.jobs.model.spec_parser import spec_of
-    from esnode.sdk.jobs.job_selection import select_with_ended
+    from esnode.sdk.jobs.job_selection import select_own_with_ended
 
-    rows = [one.row for one in select_with_ended(session, (), [job["user"]]).jobs]
+    rows = [one.row for one in select_own_with_ended(session).jobs]
     failed = [row for row in rows if row["state"] == JobState.FAILED and row.get("is_resumable")]
     job_ids = [job["id"]]
     for job_id in job_ids:  # grows; a successor's reason names the job that it needs

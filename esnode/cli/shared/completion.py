@@ -13,12 +13,13 @@ from click.shell_completion import CompletionItem
 
 from esnode.cli.shared.text import echo_document
 from esnode.model.routes.cluster import CLUSTER_STATUS
-from esnode.model.routes.jobs import NODE_JOBS
 
 VARIABLE = "_ESNODE_COMPLETE"
 """Set by the completion script."""
 ANSWER_SECONDS = 0.5
 """Request timeout during completion."""
+_JOBS_PER_NODE_MAX = 200
+"""The unfinished and the newest jobs. More letters reach the others."""
 
 
 @click.command()
@@ -60,7 +61,7 @@ class NameCompleter(click.types.StringParamType):
                 ),
                 contextlib.redirect_stderr(io.StringIO()),
             ):
-                known |= _ask(ctx, kind)
+                known |= _ask(ctx, kind, incomplete)
         return [
             CompletionItem(name)
             for name in sorted(known)
@@ -111,8 +112,8 @@ def attach_completers(command: click.Command) -> None:
             param.type = METAVAR_TYPES.get((param.metavar or "").strip("[.]"), param.type)
 
 
-def _ask(ctx: click.Context, what: str) -> set[str]:
-    """Return the agent's jobs, nodes or racks."""
+def _ask(ctx: click.Context, what: str, start: str) -> set[str]:
+    """Return the names of the nodes, the racks, or the jobs that have this start."""
     from esnode.cli.shared.context import remember_options
     from esnode.cli.shared.options import control_endpoint, query_endpoint
     from esnode.client.routes import fetch
@@ -120,8 +121,12 @@ def _ask(ctx: click.Context, what: str) -> set[str]:
     root = ctx.find_root()
     remember_options(root, root.params)  # the root callback does not run during completion
     if what == "jobs":
-        jobs = fetch(control_endpoint(ctx), NODE_JOBS, timeout_seconds=ANSWER_SECONDS)["jobs"]
-        return {str(job["name"]) for job in jobs}
+        from esnode.jobs.model.job_query import JobQuery
+        from esnode.sdk.jobs.found_jobs import find_jobs
+
+        query = JobQuery(words=f"{start[:63]}*", ended=True, limit=_JOBS_PER_NODE_MAX)
+        found = find_jobs(control_endpoint(ctx), query, timeout_seconds=ANSWER_SECONDS)
+        return {job["name"] for job in found["jobs"]}
     cluster = fetch(query_endpoint(ctx), CLUSTER_STATUS, timeout_seconds=ANSWER_SECONDS)
     if what == "racks":
         return {str(rack["id"]) for rack in cluster["racks"]}

@@ -20,6 +20,7 @@ from esnode.jobs.cluster.evacuation.blocked import BlockedJobs
 from esnode.jobs.cluster.evacuation.drain_plan import SchedulerPlan
 from esnode.jobs.cluster.evacuation.evacuation import Evacuator
 from esnode.jobs.cluster.evacuation.handover import QueueHandover
+from esnode.jobs.cluster.queries.finding import JobFinder
 from esnode.jobs.cluster.queries.free_gpus import FreeGpus
 from esnode.jobs.cluster.queries.gpu_listing import GpuLister
 from esnode.jobs.cluster.queries.listing import JobLister
@@ -81,7 +82,7 @@ class MigrationService:
     - `inbound` and `receiver` accept jobs and their checkpoints.
     - `ownership`, `backups` and `recovery` keep a job from running twice or being lost when a node
       dies.
-    - `listing`, `gpus` and `staying` (the blocked evacuations) answer queries.
+    - `listing`, `finder`, `gpus` and `staying` (the blocked evacuations) answer queries.
     """
 
     outbound: OutboundManager
@@ -93,6 +94,7 @@ class MigrationService:
     replacer: Replacer
     staying: BlockedJobs
     listing: JobLister
+    finder: JobFinder
     backups: BackupSender
     recovery: RecoveryPlanner
     gpus: GpuLister

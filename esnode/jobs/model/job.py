@@ -181,6 +181,11 @@ class Job:
         return self.waits_since_unix_seconds or self.submitted_unix_seconds or None
 
     @property
+    def is_recovered(self) -> bool:
+        """Only a recovery brings a job to a node at a later epoch without a source node."""
+        return self.came_epoch > 1 and not self.from_node
+
+    @property
     def is_cancelled(self) -> bool:
         """Whether the current or last attempt was cancelled."""
         return self.stop is not None and self.stop.purpose is StopPurpose.CANCEL

@@ -2,8 +2,8 @@
 
 import re
 from collections.abc import Collection, Iterable
-from fnmatch import fnmatchcase
 
+from esnode.jobs.model.name_patterns import matches_name
 from esnode.model.job_states import Phase
 
 _JOB_ID = re.compile(r"[0-9a-z]{26}")
@@ -21,7 +21,7 @@ def refers_to(text: str, names: Iterable[str]) -> bool:
 
 def is_in_selection(name: str, phase: str, patterns: Collection[str], state: str | None) -> bool:
     """Whether patterns and a state select a job. No pattern or no state means any."""
-    is_named = not patterns or any(fnmatchcase(name, pattern.lower()) for pattern in patterns)
+    is_named = not patterns or any(matches_name(pattern, name) for pattern in patterns)
     own_state = "queued" if phase in (Phase.QUEUED, Phase.HANDED) else "running"
     return is_named and state in (None, "stopped" if phase == Phase.ENDED else own_state)
 

@@ -408,6 +408,10 @@ class ClusterQueue:
         )
         return [node for node in nodes if allowed is None or node in allowed]
 
+    def claimed_shared_bytes(self) -> Mapping[str, float]:
+        """Return, by UUID, the room on this node's shared GPUs that waiting jobs have claimed."""
+        return self._sharing.claimed_bytes(self.own_id) if self.report.has_waiting_jobs else {}
+
     def _will_join_earlier_job(self, job_id: JobId) -> bool:
         """Whether an earlier job of the group is about to get a GPU with room for this one."""
         group, index = self._places[job_id]

@@ -287,6 +287,9 @@ class JobListSource(TypedDict):
     is_slow: NotRequired[bool]
     """The node has not answered in time, but is not declared failed."""
     more_count: int | None
+    """The jobs for which the node's answer had no room."""
+    more_waiting_count: NotRequired[int | None]
+    """How many of those are queued."""
 
 
 class ClusterJobList(TypedDict):
@@ -490,6 +493,56 @@ class JobCheck(TypedDict):
     placement_error: str
     folder_warning: NotRequired[str]
     """Why the job's directory keeps it from moving to other nodes; empty if it does not."""
+
+
+class JobRecord(JobSummary):
+    """One node's record of a job, in answer to a query."""
+
+    to_node_id: NotRequired[str | None]
+    earlier_attempts: NotRequired[int]
+    """The number of starts before the job last arrived on the node."""
+    is_recovered: NotRequired[bool]
+    """The job arrived from a node that was declared powered off."""
+
+
+class FoundJob(JobRecord):
+    """A record, and its node."""
+
+    node: str | None
+    """The node's ID; null outside a cluster."""
+    node_name: str
+
+
+class QueriedNode(TypedDict):
+    """A node whose records an answer lacks."""
+
+    node: str | None
+    name: str
+    trouble: str
+
+
+class FoundJobs(TypedDict):
+    """Every node's records of the jobs that a query selects."""
+
+    schema: str
+    caller: str
+    """The user as whom the agent knows the caller."""
+    node: str | None
+    jobs: list[FoundJob]
+    """A job that has moved has a record on each of its nodes. The highest `epoch` is the latest."""
+    held: list[ClusterJob]
+    """The selected jobs of silent and removed nodes, as their backups describe them."""
+    silent_nodes: list[QueriedNode]
+    older_nodes: list[QueriedNode]
+    """These run 0.12.0, and have no such query. Read their `/v1/jobs`."""
+    names: dict[str, str]
+    """By ID: the nodes from which the jobs came."""
+    warning: str | None
+    """Why a member of a cluster could not ask its peers."""
+    is_starting: bool
+    """That is because its cluster service is still starting."""
+    is_discovering: bool
+    """The agent has just started, and does not know all members yet."""
 
 
 class JobLocation(JobIdentity):

@@ -4,6 +4,7 @@ from esnode.model.documents.gpus import ClusterGpus
 from esnode.model.documents.jobs import (
     ChangedJobs,
     ClusterJobList,
+    FoundJobs,
     JobAudit,
     JobCheck,
     JobDocument,
@@ -142,6 +143,7 @@ JOB_AUDIT = Route(
     forwarded_role=Role.JOB_OWNER,
 )
 CHECK_JOB = Route("POST /v1/control/jobs/check", "esnode.job_check/1", JobCheck, Role.JOB_USER)
+FIND_JOBS = Route("GET /v1/control/jobs/find", "esnode.found_jobs/1", FoundJobs, Role.JOB_USER)
 LOCATE_JOB = Route(
     "GET /v1/control/jobs/locate", "esnode.job_locations/1", JobLocations, Role.JOB_USER
 )

@@ -35,13 +35,8 @@ from esnode.sdk.base.errors import (
 )
 from esnode.sdk.base.plan import Plan, Run
 from esnode.sdk.base.session import Session
-from esnode.sdk.jobs.job_search import (
-    JobNode,
-    LocatedJob,
-    held_jobs,
-    locate_for_change,
-    note_other_user,
-)
+from esnode.sdk.jobs.found_jobs import JobNode, LocatedJob
+from esnode.sdk.jobs.job_search import held_jobs, locate_for_change, note_other_user
 from esnode.sdk.jobs.jobs import explain_if_migrated, fetch_job, only_job
 
 TRIES = 3

@@ -9,7 +9,7 @@ from esnode.jobs.model.program import default_name
 from esnode.jobs.model.variables import variables_digest
 from esnode.model.documents.jobs import AnyJob
 from esnode.model.job_states import UNSUCCESSFUL_JOB_STATES
-from esnode.sdk.jobs.job_search import LocatedJob
+from esnode.sdk.jobs.found_jobs import LocatedJob
 from esnode.sdk.jobs.jobs import fetch_job
 from esnode.sdk.jobs.run_selection import Recipe, Run, RunSelection
 

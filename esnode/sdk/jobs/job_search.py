@@ -1,89 +1,35 @@
-"""Finds a job anywhere in the cluster, and routes requests to its node through the agent.
+"""Finds the one job that a name or an ID means, and says what is known of a job whose node is down.
 
-A job that has migrated has a record on every node that has had it. The record with the highest
-epoch is on the job's present owner. A job is *held* if its node is down, so that it is known only
-from a backup on another node.
-
-Terms:
-
-- A job's *epoch* is the generation of its ownership. It rises when the job changes nodes.
+`found_jobs` explains the terms.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from cluster.base import system
-from cluster.base.structs import dataclass, replace
-from esnode.model.documents.jobs import ClusterJob, JobIdentity, JobLocation
+from cluster.base.structs import replace
+from esnode.client import AgentRefused, AgentUnreachable
+from esnode.client.routes import fetch
+from esnode.jobs.model.job_query import JobQuery
+from esnode.model.documents.jobs import AnyJob, ClusterJob, FoundJobs, JobIdentity
 from esnode.model.documents.migrations import JobTrace
-from esnode.model.job_states import OWNED_PHASES, JobState, Phase
+from esnode.model.job_states import OWNED_PHASES, JobState
 from esnode.model.routes.cluster import CLUSTER_STATUS
-from esnode.model.routes.jobs import LOCATE_JOB
 from esnode.sdk.base.errors import Rejected, Unreachable
 from esnode.sdk.base.session import Session
-from esnode.sdk.jobs.jobs import (
-    fetch_cluster_jobs,
-    fetch_jobs,
-    location_hint,
-    matching_jobs,
-    only_job,
-    user_of,
+from esnode.sdk.jobs.found_jobs import (
+    JobNode,
+    LocatedJob,
+    find_jobs,
+    located_jobs,
+    query_of,
+    unreachable_text,
 )
+from esnode.sdk.jobs.jobs import fetch_jobs, location_hint, matching_jobs, only_job, user_of
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
-
-
-LOCATE_SECONDS = 30.0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobNode:
-    """A node that has or had a job."""
-
-    name: str
-    """Empty if only the local agent was queried."""
-    endpoint: "AgentEndpoint"
-    record: JobIdentity
-    """The job's document on this node."""
-
-    location: JobLocation | None = None
-    """The node's answer to the search; None if only the local agent was queried."""
-    is_unreachable: bool = False
-    """The job was sent to this node, which does not answer. `record` is then the sender's."""
-
-    @property
-    def is_remote(self) -> bool:
-        """Whether requests to this node are forwarded."""
-        return self.endpoint.wrap is not None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocatedJob:
-    """A job and the nodes that know it."""
-
-    id: str
-    nodes: tuple[JobNode, ...]
-    """Oldest epoch first; the last is the owner."""
-    unreachable: str = ""
-    """The nodes that could not be searched, with the cause."""
-    lost_nodes: tuple[str, ...] = ()
-    """Nodes that had the job after it started, and are down, removed or have forgotten it."""
-    node_names: Mapping[str, str] = field(default_factory=dict)
-    """By node ID."""
-    other_user: str = ""
-    """The job's user, unless that is the caller."""
-
-    @property
-    def label(self) -> str:
-        """Names the job in a plan."""
-        return f"job {self.id} of {self.other_user}" if self.other_user else f"job {self.id}"
-
-    @property
-    def owner(self) -> JobNode:
-        """The node that has the job, or on which the job ended."""
-        return self.nodes[-1]
+    from esnode.model.documents.jobs import FoundJob
 
 
 def locate_job(session: Session, text: str, *, with_history: bool = False) -> LocatedJob:
@@ -96,9 +42,22 @@ def locate_job(session: Session, text: str, *, with_history: bool = False) -> Lo
             f"no job {text!r} on the nodes that responded. It may be on {unreachable}."
         )
     if not jobs:
-        raise Rejected(f"no job {text!r}. See `esnode jobs --all`.")
+        raise Rejected(f"no job {text!r}. {_advice_for_unknown(session, text)}")
     only_job(text, [job.id for job in jobs])
     return jobs[0]
+
+
+def _advice_for_unknown(session: Session, text: str) -> str:
+    """`--name lr --each FILE` names its jobs lr-1, lr-2 and so on."""
+    pattern = f"{text.lower()}-*"
+    query = JobQuery(words=pattern, ended=True, limit=1)
+    if (
+        text.split() == [text]
+        and len(text) < 64
+        and find_jobs(session.endpoint, query, is_own=True)["jobs"]
+    ):
+        return f"For the runs of a sweep, write the pattern '{pattern}'."
+    return "See `esnode jobs --all`."
 
 
 def locate_for_change(session: Session, text: str, *, with_history: bool = False) -> LocatedJob:
@@ -117,17 +76,11 @@ def note_other_user(session: Session, job: JobIdentity) -> None:
 
 def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[ClusterJob]:
     """Return the matching jobs whose node is down, and which are known from their backups."""
-    return _held_among(_all_jobs(endpoint), text)
+    return _held_among(_find(endpoint, text)["held"], text)
 
 
-def _all_jobs(endpoint: "AgentEndpoint") -> list[ClusterJob]:
-    from esnode.client import AgentRefused
-
-    try:
-        listing = fetch_cluster_jobs(endpoint, is_all=True, timeout_seconds=LOCATE_SECONDS)
-    except AgentRefused:
-        return []
-    return listing["jobs"]
+def _find(endpoint: "AgentEndpoint", text: str) -> FoundJobs:
+    return find_jobs(endpoint, query_of([text], ids=True, ended=True))
 
 
 def _held_among(jobs: list[ClusterJob], text: str) -> list[ClusterJob]:
@@ -137,7 +90,7 @@ def _held_among(jobs: list[ClusterJob], text: str) -> list[ClusterJob]:
 
 def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
     """Raise with all that the cluster knows of a job, if the job's node is down."""
-    jobs = _all_jobs(endpoint)
+    jobs = _find(endpoint, text)["held"]
     for job in _held_among(jobs, text):
         state = job.get("last_state") or job.get("stopped_state", "queued or running")
         backup = job["backup"]
@@ -156,8 +109,6 @@ def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
 
 def held_job(endpoint: "AgentEndpoint", job_id: str) -> ClusterJob | None:
     """Return the job's row if its node is down or was removed; None if not, or if unknown."""
-    from esnode.client import AgentUnreachable
-
     try:
         return next(iter(held_jobs(endpoint, job_id)), None)
     except AgentUnreachable:
@@ -173,9 +124,6 @@ def whereabouts(endpoint: "AgentEndpoint", job_id: str, trace: JobTrace, command
 
 def _last_contact(endpoint: "AgentEndpoint", node_id: str | None) -> str:
     """Say how long ago a node was last heard from; empty if that is unknown."""
-    from esnode.client import AgentRefused, AgentUnreachable
-    from esnode.client.routes import fetch
-
     try:
         status = fetch(endpoint, CLUSTER_STATUS)
     except (AgentRefused, AgentUnreachable):
@@ -197,9 +145,6 @@ def search_jobs(
 
     The second result is a text that names those nodes with the reasons; empty if there are none.
     """
-    from esnode.client import AgentRefused
-    from esnode.client.routes import fetch
-
     endpoint = session.endpoint
     records = matching_jobs(fetch_jobs(endpoint, text)["jobs"], text)
     caller = system.user_name()
@@ -220,106 +165,45 @@ def search_jobs(
             return local, ""
         text = records[0]["id"]
 
-    try:
-        response = fetch(endpoint, LOCATE_JOB, query={"job": text}, timeout_seconds=LOCATE_SECONDS)
-    except AgentRefused as refused:
-        if refused.code == "no-cluster":
-            return local, ""
-        raise
-    unreachable = ", ".join(f"{name} ({why})" for name, why in response["unreachable"].items())
-    histories = _histories(response["jobs"])
-    caller = response.get("caller", caller)
-    # The last record of a job's history is that of its latest owner.
-    owners = _meant_jobs(
-        endpoint,
-        [history[-1] for history in histories.values()],
-        text,
-        caller,
-        has_silent_nodes=bool(unreachable),
-    )
+    found = _find(endpoint, text)
+    if found["node"] is None:
+        if found["is_starting"]:
+            raise AgentRefused(found["warning"] or "", status=409, code="starting")
+        return local, ""
+    jobs = {job.id: job for job in located_jobs(session, found)}
+    owners = _meant_jobs([job.owner.record for job in jobs.values()], text, found)
+    meant = [jobs[owner["id"]] for owner in owners]
     if is_active:
-        owners = [owner for owner in owners if owner["node"] == response["node"]] or owners
-
-    def node_of(record: JobLocation, *, is_unreachable: bool = False) -> JobNode:
-        return JobNode(
-            name=record["node_name"],
-            endpoint=session.endpoint_for(via=response["node"], to=record["node"]),
-            record=record,
-            location=record,
-            is_unreachable=is_unreachable,
-        )
-
-    def nodes_of(history: list[JobLocation]) -> tuple[JobNode, ...]:
-        nodes = tuple(map(node_of, history))
-        last = history[-1]
-        if last["phase"] != Phase.GONE or last["to_name"] not in response["unreachable"]:
-            return nodes
-        owner: JobLocation = {**last, "node": last["to_node"], "node_name": last["to_name"]}
-        return (*nodes, node_of(owner, is_unreachable=True))
-
-    jobs = [
-        LocatedJob(
-            id=owner["id"],
-            nodes=nodes_of(histories[owner["id"]]),
-            unreachable=unreachable,
-            node_names=response.get("names", {}),
-            other_user=_other_user(owner, caller),
-        )
-        for owner in owners
-    ]
-    return jobs, unreachable
+        meant = [job for job in meant if job.owner.node_id == found["node"]] or meant
+    return meant, unreachable_text(found)
 
 
 def _other_user(job: JobIdentity, caller: str) -> str:
     return "" if user_of(job) == caller else user_of(job)
 
 
-def _meant_jobs(
-    endpoint: "AgentEndpoint",
-    records: list[JobLocation],
-    text: str,
-    caller: str,
-    *,
-    has_silent_nodes: bool,
-) -> list[JobLocation]:
+def _meant_jobs(records: list[AnyJob], text: str, found: FoundJobs) -> list[AnyJob]:
     """Choose among all nodes' jobs; return none if the caller's own is on a node that is down."""
+    caller = found["caller"]
     named = [record for record in records if record["name"] == text.lower()]
     has_own_active = any(
         user_of(record) == caller and record["phase"] in OWNED_PHASES for record in named
     )
-    if named and has_silent_nodes and not has_own_active:
-        listed = _all_jobs(endpoint)
-        held = {job["id"] for job in _held_among(listed, text) if job["user"] == caller}
-        if held:
-            return [record for record in named if record["id"] in held]
+    held = {job["id"] for job in _held_among(found["held"], text) if job["user"] == caller}
+    if named and held and not has_own_active:
+        return [record for record in named if record["id"] in held]
     return matching_jobs(records, text, caller=caller)
-
-
-def _histories(records: list[JobLocation]) -> dict[str, list[JobLocation]]:
-    """Group records by job, in the order in which the nodes had the job.
-
-    The source of a migration records the same epoch as the target. It sorts first because it has a
-    `to_node`. If the last target is unreachable, a placeholder record stands in for it.
-    """
-    histories: dict[str, list[JobLocation]] = {}
-    for record in sorted(records, key=lambda record: (record["epoch"], not record["to_node"])):
-        histories.setdefault(record["id"], []).append(record)
-    return histories
 
 
 def with_lost_nodes(job: LocatedJob) -> LocatedJob:
     """Return the job with `lost_nodes` filled in, so that gaps in its history can be shown."""
     if not job.owner.name:  # only the local agent was queried
         return job
-    return replace(
-        job,
-        lost_nodes=lost_nodes(
-            [node.location for node in job.nodes if node.location], job.node_names
-        ),
-    )
+    history = [cast("FoundJob", node.record) for node in job.nodes if not node.is_unreachable]
+    return replace(job, lost_nodes=lost_nodes(history, job.node_names))
 
 
-def lost_nodes(history: Sequence[JobLocation], names: Mapping[str, str]) -> tuple[str, ...]:
+def lost_nodes(history: Sequence["FoundJob"], names: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names of the nodes that a job moved to or from, but that have no record of it.
 
     `history` has one record of the job from each node that reported it, and `names` maps node ids
@@ -329,13 +213,15 @@ def lost_nodes(history: Sequence[JobLocation], names: Mapping[str, str]) -> tupl
 
     # A record names the node that the job left for, and the node that it came from.
     visited_names = {
-        record["to_node"]: record["to_name"] for record in history if record["to_node"]
+        node_id: record["to_node"] or node_id[:8]
+        for record in history
+        if (node_id := record.get("to_node_id"))
     }
     for record in history:
-        if (source := record.get("from_node")) and record["earlier_attempts"]:
+        if (source := record["from_node"]) and record.get("earlier_attempts"):
             visited_names.setdefault(source, names.get(source, source[:8]))
     lost_names = tuple(
-        name or node[:8] for node, name in visited_names.items() if node not in nodes_with_record
+        name for node, name in visited_names.items() if node not in nodes_with_record
     )
     if lost_names:
         return lost_names

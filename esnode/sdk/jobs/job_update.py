@@ -14,8 +14,8 @@ from esnode.model.routes.jobs import UPDATE_JOB
 from esnode.sdk.base.errors import InvalidRequest, Rejected
 from esnode.sdk.base.plan import Plan, Run
 from esnode.sdk.base.session import Session
+from esnode.sdk.jobs.found_jobs import LocatedJob
 from esnode.sdk.jobs.job_control import feasibility_warnings
-from esnode.sdk.jobs.job_search import LocatedJob
 from esnode.sdk.jobs.jobs import fetch_job
 
 

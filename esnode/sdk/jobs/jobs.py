@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from cluster.base import system
+from esnode.jobs.model.job_query import ID_CHARACTERS_MIN
 from esnode.model.documents.jobs import ClusterJobList, JobDocument, JobIdentity, NodeJobList
 from esnode.model.documents.migrations import JobTrace
 from esnode.model.job_states import FINISHED_PHASES, Phase
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
 JOB_SCHEMA = "esnode.job/"
 JOBS_SCHEMA = "esnode.jobs/"
 PATH = "/v1/jobs"
-ID_CHARACTERS_MIN = 3
-"""Shortest accepted id prefix or suffix."""
 _Job = TypeVar("_Job", bound=JobIdentity)
 TRACE_SCHEMA = "esnode.job_trace/"
 TRACE_SECONDS = 30.0
@@ -72,6 +71,7 @@ def fetch_cluster_jobs(
     timeout_seconds: float,
     may_be_standalone: bool = False,
     job_id: str = "",
+    user: str = "",
 ) -> ClusterJobList:
     """Return the jobs of all nodes.
 
@@ -79,11 +79,17 @@ def fetch_cluster_jobs(
         is_all: include finished jobs.
         may_be_standalone: outside a cluster, list this node's jobs instead of failing.
         job_id: the agent may leave out all other jobs.
+        user: the agent may leave out other users' jobs.
     """
     from esnode.client.routes import fetch
 
     query = {"standalone": may_be_standalone, "all": is_all, "job": job_id or None}
-    return fetch(endpoint, CLUSTER_JOBS, query=query, timeout_seconds=timeout_seconds)
+    return fetch(
+        endpoint,
+        CLUSTER_JOBS,
+        query={"user": user or None, **query},
+        timeout_seconds=timeout_seconds,
+    )
 
 
 def user_of(job: JobIdentity) -> str:

@@ -28,7 +28,8 @@ from esnode.model.routes.route import Route
 from esnode.sdk.base.errors import Incomplete, Rejected, TimedOut
 from esnode.sdk.base.plan import Plan, Run
 from esnode.sdk.base.session import Session
-from esnode.sdk.jobs.job_search import LocatedJob, locate_for_change
+from esnode.sdk.jobs.found_jobs import LocatedJob
+from esnode.sdk.jobs.job_search import locate_for_change
 from esnode.sdk.jobs.jobs import explain_if_migrated
 
 MOVES_SCHEMA = "esnode.migrations/"

@@ -13,7 +13,7 @@ from esnode.sdk.jobs.wait_selection import check_unambiguous, select_for_wait
 
 
 def with_predecessor_ids(session: Session, spec: JobSpec) -> tuple[JobSpec, tuple[str, ...]]:
-    """Select the jobs that `esnode job wait` would; return the spec and the jobs' names.
+    """Select the caller's current runs of each name; return the spec and the jobs' names.
 
     Raises:
         InvalidRequest: the selection is ambiguous or too large.
@@ -38,7 +38,7 @@ def _select(session: Session, texts: Sequence[str]) -> dict[str, str]:
         if is_job_id(text):
             names[text] = text
             continue
-        selection = select_for_wait(session, [text])
+        selection = select_for_wait(session, [text], is_for_successor=True)
         check_unambiguous(text, selection)
         names |= {job.id: job.owner.record["name"] for job in selection.jobs}
     return names

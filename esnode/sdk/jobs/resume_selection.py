@@ -8,13 +8,12 @@ from collections.abc import Sequence
 from functools import cache
 from typing import NamedTuple
 
-from cluster.base import system
-from esnode.jobs.model.references import is_in_selection
+from esnode.jobs.model.name_patterns import matches_name
 from esnode.model.job_states import Phase
 from esnode.sdk.base.session import Session
+from esnode.sdk.jobs.found_jobs import LocatedJob
 from esnode.sdk.jobs.job_runs import fetch_recipe, run_of, selection_notes
-from esnode.sdk.jobs.job_search import LocatedJob
-from esnode.sdk.jobs.job_selection import select_with_ended
+from esnode.sdk.jobs.job_selection import select_own_with_ended
 from esnode.sdk.jobs.run_selection import select_runs
 
 
@@ -29,14 +28,14 @@ class ResumeSelection(NamedTuple):
 
 def select_for_resume(session: Session, patterns: Sequence[str]) -> ResumeSelection:
     """Return the caller's matching jobs that ended without success, and can be resumed."""
-    matching, unreachable = select_with_ended(session, patterns, [system.user_name()])
+    matching, unreachable = select_own_with_ended(session, patterns)
     by_id = {job.row["id"]: job for job in matching}
     runs = [run_of(row, is_unfinished=row["phase"] != Phase.ENDED) for row, _ in by_id.values()]
     recipe_of = cache(lambda run: fetch_recipe(by_id[run.id].located))
     failed_ids = set()
     notes = []
     for pattern in patterns:
-        named = [run for run in runs if is_in_selection(run.name, "", [pattern], None)]
+        named = [run for run in runs if matches_name(pattern, run.name)]
         selection = select_runs(named, recipe_of, skips_cancelled=True)
         failed_ids |= {run.id for run in selection.runs if run.is_unsuccessful}
         notes += selection_notes(selection)

@@ -15,39 +15,21 @@ from collections.abc import Collection, Sequence
 from functools import cache
 from typing import NamedTuple
 
-from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.base.clock import monotonic_seconds
-from esnode.client import AgentRefused, AgentUnreachable
-from esnode.client.routes import fetch
 from esnode.jobs.model.ids import is_job_id
-from esnode.jobs.model.references import is_in_selection
-from esnode.model.documents.jobs import AnyJob, ClusterJobList, JobIdentity, JobListSource
-from esnode.model.job_states import (
-    OPEN_PHASES,
-    SENT_PHASES,
-    UNSUCCESSFUL_JOB_STATES,
-    JobState,
-    Phase,
-)
-from esnode.model.routes.jobs import LOCATE_JOB, NODE_JOBS
+from esnode.jobs.model.name_patterns import is_pattern, matches_name
+from esnode.model.documents.jobs import AnyJob, FoundJobs, JobIdentity
+from esnode.model.job_states import OPEN_PHASES, UNSUCCESSFUL_JOB_STATES, JobState, Phase
 from esnode.sdk.base.errors import Rejected, TimedOut, Unreachable
 from esnode.sdk.base.session import Session
+from esnode.sdk.jobs.found_jobs import LocatedJob, find_jobs, located_jobs, query_of, silent_names
 from esnode.sdk.jobs.job_runs import fetch_recipe, run_of, selection_notes
-from esnode.sdk.jobs.job_search import (
-    LOCATE_SECONDS,
-    JobNode,
-    LocatedJob,
-    check_not_held,
-    locate_job,
-    search_jobs,
-)
-from esnode.sdk.jobs.job_selection import is_pattern
-from esnode.sdk.jobs.jobs import fetch_cluster_jobs, fetch_jobs, only_job
+from esnode.sdk.jobs.job_search import check_not_held, locate_job, search_jobs
+from esnode.sdk.jobs.jobs import only_job
 from esnode.sdk.jobs.run_selection import Recipe, Run, RunSelection, select_runs
 
 _DISCOVERY_POLL_SECONDS = 0.5
-_ENDED_NOTES_MAX = 5
 
 
 class WaitSelection(NamedTuple):
@@ -75,9 +57,16 @@ class _OwnJob:
 
 
 def select_for_wait(
-    session: Session, texts: Sequence[str], *, deadline_seconds: float = math.inf
+    session: Session,
+    texts: Sequence[str],
+    *,
+    deadline_seconds: float = math.inf,
+    is_for_successor: bool = False,
 ) -> WaitSelection:
     """Resolve names, patterns and IDs. No text selects among all of the caller's jobs.
+
+    With `is_for_successor`, a name leaves out cancelled runs as a pattern does, and never means
+    another user's job. A successor would otherwise start, or fail, for the wrong run.
 
     Raises:
         Rejected: a text matches no job, or only the job in which this process runs.
@@ -98,13 +87,17 @@ def select_for_wait(
         named = [job for job in candidates if text in names and _has_name(job.row, text)]
         # A pattern whose jobs were all cancelled must not count as a success.
         has_other_jobs = not all(job.row.get("is_cancelled") for job in named)
-        selection = _select(named, skips_cancelled=is_pattern(text) and has_other_jobs)
+        skips_cancelled = has_other_jobs and (is_for_successor or is_pattern(text))
+        selection = _select(named, skips_cancelled=skips_cancelled)
         if selection.runs:
             selections.append(selection)
         elif enclosing and is_pattern(text) and _has_name(enclosing.row, text) and not silent_nodes:
             raise _own_job_refusal(text)
         else:
-            others += _resolve_otherwise(session, text, silent_nodes)
+            found = _resolve_otherwise(session, text, silent_nodes)
+            if is_for_successor:
+                _check_not_namesake(text, found)
+            others += found
     selected_ids = {run.id for selection in selections for run in selection.runs}
     selected = [job for job in own if job.row["id"] in selected_ids]
     for job in selected:
@@ -149,6 +142,15 @@ def _own_job_refusal(text: str) -> Rejected:
     )
 
 
+def _check_not_namesake(text: str, jobs: Sequence[LocatedJob]) -> None:
+    for job in jobs:
+        if job.other_user and _has_name(job.owner.record, text):
+            raise Rejected(
+                f"you have no job named {text!r}. To wait for the job of {job.other_user} with "
+                f"that name, give its ID: {job.id}"
+            )
+
+
 def check_unambiguous(text: str, selection: WaitSelection) -> None:
     """Raise `InvalidRequest` if `text` is a part of several jobs' IDs, and not their name."""
     if not any(_has_name(job.owner.record, text) for job in selection.jobs):
@@ -156,7 +158,7 @@ def check_unambiguous(text: str, selection: WaitSelection) -> None:
 
 
 def _has_name(row: JobIdentity, text: str) -> bool:
-    return is_in_selection(row["name"], row["phase"], [text], None)
+    return matches_name(text, row["name"])
 
 
 def _resolve_otherwise(session: Session, text: str, silent_nodes: list[str]) -> list[LocatedJob]:
@@ -187,7 +189,7 @@ def _silence_note(node: str) -> str:
 
 def _ended_notes(selected: Sequence[_OwnJob]) -> list[str]:
     ended = {job.row["id"]: job for job in selected if job.row["phase"] == Phase.ENDED}.values()
-    if len(ended) <= _ENDED_NOTES_MAX:
+    if len(ended) <= 1:  # each job's result follows anyway
         return [f"note: {job.label} ended{_end_time(job)}, before this wait began" for job in ended]
     first = min(ended, key=lambda job: job.row.get("ended_at") or "")
     return [f"note: {len(ended):,} jobs ended before this wait began, the first{_end_time(first)}"]
@@ -201,121 +203,36 @@ def _own_jobs(
     session: Session, names: Sequence[str], deadline_seconds: float
 ) -> tuple[list[_OwnJob], list[str]]:
     """Return the caller's jobs that may match, and the names of the nodes that do not answer."""
-    try:
-        listing = _list_all_nodes(session, deadline_seconds)
-    except AgentRefused as refused:
-        if names and refused.code == "no-cluster":
-            return [], []
-        raise
-    if warning := listing.get("warning"):  # without its peers, the agent has no backups either
+    found = _find_on_all_nodes(session, names, deadline_seconds)
+    if warning := found["warning"]:  # without its peers, the agent has no backups either
         if names and not any(map(is_pattern, names)):
             session.note(f"warning: jobs on other nodes are left out: {warning}")
         else:
             raise Unreachable(f"your jobs on the other nodes are unknown: {warning}")
-
-    caller, node_ids = _where_to_look(session, names, listing)
-    records, silent_nodes = _read_records(session, listing, node_ids)
-    histories: dict[str, list[tuple[AnyJob, JobNode]]] = {}
-    for row, node in sorted(records, key=lambda record: _ownership_order(record[0])):
-        is_named = not names or any(_has_name(row, name) for name in names)
-        if row.get("user") == caller and is_named:
-            histories.setdefault(row["id"], []).append((row, node))
-    jobs = [_describe(session, history, silent_nodes) for history in histories.values()]
+    silent_nodes = silent_names(found)
+    jobs = [
+        _describe(session, job, silent_nodes)
+        for job in located_jobs(session, found, with_held=True)
+        if not names or any(_has_name(job.owner.record, name) for name in names)
+    ]
     return jobs, silent_nodes
 
 
-def _list_all_nodes(session: Session, deadline_seconds: float) -> ClusterJobList:
+def _find_on_all_nodes(
+    session: Session, names: Sequence[str], deadline_seconds: float
+) -> FoundJobs:
     """Wait until an agent that has just started knows its peers, or counts them as failed."""
     while True:
-        listing = fetch_cluster_jobs(
-            session.endpoint, is_all=True, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
-        )
-        if not listing.get("is_discovering"):
-            return listing
+        found = find_jobs(session.endpoint, query_of(names, ended=True), is_own=True)
+        if not found["is_discovering"]:
+            return found
         if (remaining_seconds := deadline_seconds - monotonic_seconds()) <= 0:
             raise TimedOut("the agent has just started, and does not know all nodes' jobs yet")
         time.sleep(min(_DISCOVERY_POLL_SECONDS, remaining_seconds))
 
 
-def _where_to_look(
-    session: Session, names: Sequence[str], listing: ClusterJobList
-) -> tuple[str, set[str | None]]:
-    """Return the caller's user name, and the nodes that may have a matching job.
-
-    The agent searches all nodes at once, which spares a large cluster one request for each node.
-    """
-    caller = system.user_name()
-    all_node_ids = {node["node"] for node in listing["nodes"]}
-    own_id = listing["nodes"][0]["node"]
-    if own_id is None:  # not in a cluster
-        return caller, all_node_ids
-    is_exact = bool(names) and not any(map(is_pattern, names))
-    node_ids: set[str | None] = {own_id}
-    # Over SSH, only the agent knows who the caller is, so any selection needs one search.
-    for name in names if is_exact else ["*"]:
-        try:
-            found = fetch(
-                session.endpoint, LOCATE_JOB, query={"job": name}, timeout_seconds=LOCATE_SECONDS
-            )
-        except AgentRefused:
-            return caller, all_node_ids
-        caller = found.get("caller", caller)
-        node_ids |= {record["node"] for record in found["jobs"]}
-        node_ids |= {one["node"] for one in listing["nodes"] if one["name"] in found["unreachable"]}
-    return caller, node_ids if is_exact else all_node_ids
-
-
-def _read_records(
-    session: Session, listing: ClusterJobList, node_ids: Collection[str | None]
-) -> tuple[list[tuple[AnyJob, JobNode]], list[str]]:
-    """Return every node's records, and the names of the silent nodes.
-
-    The listing is cached and limited in size, so it only stands in for a node that is silent.
-    """
-    own_id = listing["nodes"][0]["node"]
-    records: list[tuple[AnyJob, JobNode]] = []
-    silent_nodes = []
-    for node in listing["nodes"]:
-        if node["node"] not in node_ids and not node["trouble"]:
-            continue
-        rows = _node_rows(session, node, is_local=node["node"] == own_id)
-        if rows is None:
-            silent_nodes.append(node["name"])
-            rows = [row for row in listing["jobs"] if row["node"] == node["node"]]
-        endpoint = session.endpoint_for(via=own_id or "", to=node["node"] or "")
-        records += [
-            (row, JobNode(name=node["name"], endpoint=endpoint, record=row))
-            for row in rows
-            if row["phase"] != Phase.DECLINED and not row.get("scheduler")
-        ]
-    return records, silent_nodes
-
-
-def _node_rows(session: Session, node: JobListSource, *, is_local: bool) -> Sequence[AnyJob] | None:
-    """Return all of a node's records; None if the node does not answer."""
-    if is_local:
-        return fetch_jobs(session.endpoint)["jobs"]
-    if node["trouble"]:
-        return None
-    try:
-        document = fetch(
-            session.endpoint, NODE_JOBS, node_id=node["node"], timeout_seconds=LOCATE_SECONDS
-        )
-    except (AgentRefused, AgentUnreachable):
-        return None
-    return document["jobs"]
-
-
-def _ownership_order(row: AnyJob) -> tuple[int, bool, bool]:
-    """Sort a job's latest owner last. The source of a move records the same epoch as its target."""
-    return row.get("epoch", 0), row["phase"] not in SENT_PHASES, row["phase"] != JobState.HELD
-
-
-def _describe(
-    session: Session, history: Sequence[tuple[AnyJob, JobNode]], silent_nodes: Collection[str]
-) -> _OwnJob:
-    row, _ = history[-1]
-    located = LocatedJob(id=row["id"], nodes=tuple(node for _, node in history))
+def _describe(session: Session, located: LocatedJob, silent_nodes: Collection[str]) -> _OwnJob:
+    row = located.owner.record
     is_unfinished = row["phase"] in OPEN_PHASES
     silent_node = ""
     if row["phase"] == JobState.HELD:

@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
 from esnode.base.clock import monotonic_seconds
-from esnode.model.documents.jobs import ClusterJob, JobDocument, JobIdentity
+from esnode.model.documents.jobs import ClusterJob, ClusterJobList, JobDocument, JobIdentity
 from esnode.model.job_states import UNSUCCESSFUL_JOB_STATES, JobState, Phase
 from esnode.model.routes.jobs import JOB
 from esnode.sdk.base.errors import EsnodeError, TimedOut
 from esnode.sdk.base.session import Session
-from esnode.sdk.jobs.job_search import LOCATE_SECONDS, LocatedJob, locate_job, search_jobs
+from esnode.sdk.jobs.found_jobs import QUERY_SECONDS, LocatedJob
+from esnode.sdk.jobs.job_search import locate_job, search_jobs
 from esnode.sdk.jobs.jobs import (
     TERMINAL_PHASES,
     WATCH_ELSEWHERE_SECONDS,
@@ -168,9 +169,7 @@ class JobWatch:
 
     def _consult_backups(self) -> None:
         """End the wait if the job is known to have ended, or can no longer come back."""
-        listing = fetch_cluster_jobs(
-            self._session.endpoint, is_all=True, timeout_seconds=LOCATE_SECONDS
-        )
+        listing = self._listing(is_all=True)
         row = next((job for job in listing["jobs"] if job["id"] == self.document["id"]), None)
         if row is not None and row["state"] == JobState.HELD:
             self._node_name = row["node_name"]
@@ -187,12 +186,18 @@ class JobWatch:
 
     def _may_come_back(self) -> bool:
         """Without ended jobs, the listing has only members, and the jobs that can be recovered."""
-        listing = fetch_cluster_jobs(
-            self._session.endpoint, is_all=False, timeout_seconds=LOCATE_SECONDS
-        )
+        listing = self._listing(is_all=False)
         is_listed = any(job["id"] == self.document["id"] for job in listing["jobs"])
         silent_nodes = [node["name"] for node in listing["nodes"] if node["trouble"]]
         return is_listed or not self._node_name or self._node_name in silent_nodes
+
+    def _listing(self, *, is_all: bool) -> ClusterJobList:
+        return fetch_cluster_jobs(
+            self._session.endpoint,
+            is_all=is_all,
+            timeout_seconds=QUERY_SECONDS,
+            job_id=self.document["id"],
+        )
 
     def _end(self, result: str | None, reason: str) -> None:
         self.document = {

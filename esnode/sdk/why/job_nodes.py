@@ -11,7 +11,7 @@ from esnode.model.documents.control import ControlStatus
 from esnode.model.documents.jobs import JobPowerCap
 from esnode.model.routes.control import CONTROL_STATUS
 from esnode.model.routes.jobs import JOB_AUDIT
-from esnode.sdk.jobs.job_search import JobNode, LocatedJob
+from esnode.sdk.jobs.found_jobs import JobNode, LocatedJob
 from esnode.sdk.why.incidents import read_incidents
 
 

@@ -11,7 +11,8 @@ from esnode.model.documents.jobs import ListedJobRow
 from esnode.model.job_states import Phase
 from esnode.model.routes.control import CONTROL_STATUS
 from esnode.sdk.base.session import Session
-from esnode.sdk.jobs.job_search import LocatedJob, held_jobs, search_jobs, with_lost_nodes
+from esnode.sdk.jobs.found_jobs import LocatedJob
+from esnode.sdk.jobs.job_search import held_jobs, search_jobs, with_lost_nodes
 from esnode.sdk.jobs.jobs import fetch_jobs, user_of
 from esnode.sdk.jobs.scheduler_runs import find_runs
 

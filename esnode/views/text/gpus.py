@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from cluster.base.structs import replace
-from esnode.base.text import short_duration, size
+from esnode.base.text import room_size, short_duration
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text import fields
@@ -24,7 +24,7 @@ def sharing_text(gpu: GpuRow) -> str:
     if not gpu.get("is_shared"):
         return ""
     left = gpu.get("shared_left_bytes")
-    return "shared, room unknown" if left is None else f"shared, {size(left)} left"
+    return "shared, room unknown" if left is None else f"shared, {room_size(left)} left"
 
 
 def _jobs_text(gpu: GpuRow) -> str | None:

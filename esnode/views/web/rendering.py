@@ -9,7 +9,15 @@ import jinja2
 from jinja2.runtime import Context
 from markupsafe import Markup, escape
 
-from esnode.base.text import UNKNOWN, duration, number, percent_text, short_duration, size
+from esnode.base.text import (
+    UNKNOWN,
+    duration,
+    number,
+    percent_text,
+    room_size,
+    short_duration,
+    size,
+)
 from esnode.model.documents.cluster import ClusterSummary
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.domain_draw import used_ratio
@@ -69,6 +77,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         celsius=partial(number, unit="°C"),
         number=number,
         size=size,
+        room_size=room_size,
         duration=duration,
         age=short_duration,
         since=lambda moment: duration(fields.seconds_since(moment)),

@@ -74,15 +74,21 @@ class Scene:
         if named and self.cluster and "summarized_racks" in self.cluster:
             await self.read("cluster", problems_path(*named))
 
-    async def read_work(self, rack: str = "", *, with_ended: bool = False) -> None:
-        """Fetch the GPUs and the jobs of a small cluster, or else those of one rack."""
+    async def read_work(self, rack: str = "", *, with_ended: bool = False, **only: str) -> None:
+        """Fetch the GPUs and the jobs of a small cluster, or else those of one rack.
+
+        `only` names a `job` or a `user`, which a node with many jobs then lists first.
+        """
         if not (self.is_small or rack):
             return
         scope = "" if self.is_small else f"rack={quote(rack, errors='replace')}"
-        ended = "&all=1" if with_ended else ""
+        options = "&all=1" if with_ended else ""
+        options += "".join(
+            f"&{key}={quote(text, errors='replace')}" for key, text in only.items() if text
+        )
         await together(
             partial(self.read, "gpus", f"/v1/cluster/gpus?{scope}"),
-            partial(self.read, "jobs", f"/v1/cluster/jobs?standalone=1{ended}&{scope}"),
+            partial(self.read, "jobs", f"/v1/cluster/jobs?standalone=1{options}&{scope}"),
         )
 
     async def read_events(self, limit: int = 2 * EVENTS_MAX, **only: str) -> None:
@@ -242,6 +248,13 @@ class Scene:
         if document := self.document_of("jobs", CLUSTER_JOBS):
             return list(missing_jobs(document["nodes"]))
         return self._errors("jobs")
+
+    def unlisted_counts(self) -> tuple[int, int]:
+        """Return how many waiting jobs, and how many others, the nodes' answers had no room for."""
+        document = self.document_of("jobs", CLUSTER_JOBS)
+        nodes = document["nodes"] if document else []
+        waiting = sum(node.get("more_waiting_count") or 0 for node in nodes)
+        return waiting, sum(node["more_count"] or 0 for node in nodes) - waiting
 
     def _errors(self, name: str) -> list[str]:
         return list(filter(None, [self.answers.get(name, _NOTHING).error]))

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from cluster.base.structs import replace
 from esnode.control.priority_throttling import PriorityThrottler
 from esnode.jobs.cluster.queries.listing import JobLister
-from esnode.jobs.cluster.queries.listing_wire import listed
+from esnode.jobs.cluster.queries.listing_wire import JobListRequest, listed
 from esnode.jobs.document import summarize
 from esnode.jobs.inventory.gpu_contexts import GpuContexts
 from esnode.jobs.inventory.gpu_memory import used_bytes
@@ -145,7 +145,7 @@ async def test_listing_says_that_a_job_has_neighbours(tmp_path: Path, mock_clock
         await bench.run(5)
 
         lister = JobLister(work=life.work, peers=None, clock=trio.current_time)
-        rows, _ = lister.own_jobs(is_all=False)
+        rows = lister.own_jobs(JobListRequest(is_all=False)).jobs
 
         assert [row.why for row in rows] == ["shares its GPU with 1 other job"] * 2
 

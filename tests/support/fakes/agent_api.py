@@ -16,12 +16,17 @@ from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl
 
+import msgspec
+
+from cluster.base import system
 from cluster.identity.chains import TrustedAuthority
 from cluster.identity.enrolment import AuthorityKeys
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
 from cluster.identity.operator_log import OperatorLog, read_log
 from cluster.identity.operator_records import SignedRecord, read_signed_record
+from esnode.jobs.model.job_query import JobQuery
 
 Answer = tuple[int, dict[str, Any]]
 NO_CLUSTER: Answer = (
@@ -30,12 +35,31 @@ NO_CLUSTER: Answer = (
 )
 
 
+def found_jobs(jobs, **changes):
+    """Return an answer to the query for jobs."""
+    return {
+        "schema": "esnode.found_jobs/1",
+        "caller": system.user_name(),
+        "node": None,
+        "jobs": jobs,
+        "held": [],
+        "silent_nodes": [],
+        "older_nodes": [],
+        "names": {},
+        "warning": None,
+        "is_starting": False,
+        "is_discovering": False,
+    } | changes
+
+
 @dataclass(kw_only=True)
 class FakeAgent:
     """A fake agent's responses, and the requests that it has received."""
 
     answers: dict[str, Answer | Callable[[], Answer]] = field(default_factory=dict)
     """The responses by path and query. Any other path gives 404."""
+    found: dict[str, Any] = field(default_factory=dict)
+    """Replaces parts of the answer to a query for jobs."""
     orders: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
     records: list[SignedRecord] = field(default_factory=list)
     authority: TrustedAuthority | None = None
@@ -72,8 +96,23 @@ class FakeAgent:
             return 200, self._log_document()
         if path.startswith("/v1/control/jobs/locate?") and path not in self.answers:
             return 409, {"error": "the node is not in a cluster", "code": "no-cluster"}
+        if path.startswith("/v1/control/jobs/find?"):
+            return self._find(dict(parse_qsl(path.partition("?")[2])))
         given = self.answers.get(path, (404, {"error": "no such route; GET / lists them"}))
         return given() if callable(given) else given
+
+    def _find(self, parameters: dict[str, str]) -> Answer:
+        """Select among the jobs of `/v1/jobs`."""
+        status, listing = self.answer("/v1/jobs")
+        if status != 200:
+            return status, listing
+        query = msgspec.convert(parameters, JobQuery, strict=False)
+        jobs = [
+            {"node": None, "node_name": "", **job}
+            for job in listing["jobs"]
+            if query.selects(job["id"], job.get("name", ""), job.get("user", ""), job["phase"])
+        ]
+        return 200, found_jobs(jobs, **self.found)
 
     def take(self, path: str, order: dict[str, Any]) -> Answer:
         self.orders.append((path, order))

@@ -18,12 +18,13 @@ from esnode.model.uncoded_text import reason_without_names
 _JOB = (
     "state phase result stopped_state last_state scheduler limited_by engine kind node node_name "
     "submitted_at started_at ended_at expected_start_at progress_lost_at promised_by oom_warning "
-    "gpus replaces from_node to_node backup_node"
+    "gpus replaces from_node to_node to_node_id backup_node"
 )
 _EVENT = "kind code node seen_by before after at subject_id step record"
 _INCIDENT = "symptom root_cause node gpu_id gpus"
 SAFE_KEYS = {
     **dict.fromkeys(("JobSummary", "JobDocument", "ClusterJob", "ListedJobRow"), _JOB),
+    **dict.fromkeys(("JobRecord", "FoundJob"), _JOB),
     **dict.fromkeys(("IncidentRow", "NodeIncident"), _INCIDENT),
     "BlockedMigrationRow": "cause job",
     "CheckpointProgress": "status",
@@ -67,6 +68,7 @@ _REASON_KEYS = ("why", "reason")
 NAMING_KEYS = {
     "ClusterJobList": "warning",
     "DeviceStatus": "set_by",
+    "FoundJobs": "warning",
     "FreezeStatus": "operator reason",
     "GpuEvent": "process text",
     "GpuRow": "jobs job_ids users why_not_free",

@@ -24,7 +24,11 @@ from cluster.migration.queue_rules import EVERY_USER, QueueRules
 from esnode.base.times import optional_utc_text
 from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.jobs.cluster.queries.listing import ClusterJobs, JobLister
-from esnode.jobs.cluster.queries.listing_wire import describe_listed, merge_job_lists
+from esnode.jobs.cluster.queries.listing_wire import (
+    JobListRequest,
+    describe_listed,
+    merge_job_lists,
+)
 from esnode.jobs.cluster.queries.tracing import Trace
 from esnode.jobs.cluster.queue.node_selection import NodeOption
 from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
@@ -208,6 +212,7 @@ def describe_cluster_jobs(found: ClusterJobs) -> ClusterJobList:
                 "held_count": listed[node_jobs.node.node_id] if node_jobs.error else 0,
                 "is_slow": node_jobs.is_slow,
                 "more_count": None if node_jobs.error else node_jobs.more_count,
+                "more_waiting_count": None if node_jobs.error else node_jobs.more_waiting_count,
             }
             for node_jobs in listing.nodes
         ],
@@ -215,20 +220,25 @@ def describe_cluster_jobs(found: ClusterJobs) -> ClusterJobList:
     }
 
 
-def describe_standalone_jobs(
-    lister: JobLister, *, is_all: bool, job_id: str = ""
-) -> ClusterJobList:
+def describe_standalone_jobs(lister: JobLister, request: JobListRequest) -> ClusterJobList:
     """Describe the jobs of a node outside a cluster, in the form of `describe_cluster_jobs`."""
-    jobs, more_count = lister.own_jobs(is_all=is_all, job_id=job_id)
+    own = lister.own_jobs(request)
     name = socket.gethostname().lower()
     return {
         "schema": CLUSTER_JOBS.schema,
         "jobs": [
             {"node": None, "node_name": name, **describe_listed(job)}
-            for _, job in merge_job_lists({name: jobs})
+            for _, job in merge_job_lists({name: own.jobs})
         ],
         "nodes": [
-            {"node": None, "name": name, "trouble": "", "held_count": 0, "more_count": more_count}
+            {
+                "node": None,
+                "name": name,
+                "trouble": "",
+                "held_count": 0,
+                "more_count": own.more_count,
+                "more_waiting_count": own.more_waiting_count,
+            }
         ],
         "warning": lister.why_only_local(),
     }

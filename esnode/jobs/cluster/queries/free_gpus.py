@@ -52,7 +52,8 @@ class FreeGpus:
         machine = admission.scheduler.machine_after_reservations(
             work.job_table, work.snapshot, admission.unix_clock()
         )
-        return availability_by_gpu(machine, self._why_closed())
+        claimed_bytes = admission.scheduler.queue.claimed_shared_bytes()
+        return availability_by_gpu(machine, self._why_closed(), claimed_bytes)
 
     def counts(self) -> GpuCounts:
         """Return the figures that the node gossips."""

@@ -66,6 +66,7 @@ class NodeJobs:
     jobs: tuple[ListedJob, ...] = ()
     more_count: int = 0
     """Jobs omitted because of the size limit."""
+    more_waiting_count: int = 0
     error: str = ""
     """Why the listing failed; empty on success. `jobs` then come from other nodes' backups."""
     is_slow: bool = False
@@ -113,8 +114,10 @@ class JobLister:
     gpu_counts: Callable[[], GpuCounts | None] = lambda: None
     is_discovering: Callable[[], bool] = lambda: False
     _querying: trio.Lock = field(default_factory=trio.Lock)
-    _cache: dict[tuple[bool, str, str], tuple[float, ClusterJobs]] = field(default_factory=dict)
-    """Expiry time and cached result, by `is_all`, rack and job ID."""
+    _cache: dict[tuple[JobListRequest, str], tuple[float, ClusterJobs]] = field(
+        default_factory=dict
+    )
+    """Expiry time and cached result, by request and rack."""
     _seen_running: dict[NodeId, frozenset[str]] = field(default_factory=dict)
     """The jobs that ran when each peer last answered. A backup can be older than a job's start."""
 
@@ -127,13 +130,20 @@ class JobLister:
 
     def answer(self, peer: NodeIdentity, request: JobListRequest) -> JobList:
         """Serve this node's job list to a peer."""
-        return JobList.of(*self.own_jobs(is_all=request.is_all, job_id=request.job_id))
+        return self.own_jobs(request)
 
-    def own_jobs(self, *, is_all: bool, job_id: str = "") -> tuple[list[ListedJob], int]:
-        """Return this node's jobs, and the number omitted because of the size limit."""
-        views = self.work.views(job_id)
-        scheduled = [*self.scheduler_jobs(is_all), *self._observed_jobs()]
-        return select(views, is_all=is_all, scheduled=scheduled, with_usage=self._with_usage)
+    def own_jobs(self, request: JobListRequest) -> JobList:
+        """Return those of this node's jobs that fit into a response."""
+        views = [
+            self.work.view(job.id)
+            for job in self.work.job_table
+            if job.id.endswith(request.job_id)
+            and request.user in ("", job.owner.user or str(job.owner.uid))
+        ]
+        scheduled = [*self.scheduler_jobs(request.is_all), *self._observed_jobs()]
+        return select(
+            views, is_all=request.is_all, scheduled=scheduled, with_usage=self._with_usage
+        )
 
     def running_jobs(self) -> list[ListedJob]:
         """Return the jobs that may use this node's GPUs, including Slurm jobs and pods."""
@@ -229,10 +239,13 @@ class JobLister:
             throttled_clock_percent=hardware_clock_percent(readings),
         )
 
-    async def list_jobs(self, *, is_all: bool, rack: str = "", job_id: str = "") -> ClusterJobs:
+    async def list_jobs(
+        self, *, is_all: bool, rack: str = "", job_id: str = "", user: str = ""
+    ) -> ClusterJobs:
         """List the jobs of all nodes, or of one rack's; `is_all` includes ended jobs.
 
-        With `job_id`, the nodes leave out their other jobs, whatever the length of their history.
+        With `job_id`, which may be the end of an ID, or with `user`, the nodes may leave out their
+        other jobs. The wanted ones then fit, however many jobs a node has.
 
         Raises:
             PeerRequestFailed: this node is not in a cluster.
@@ -241,35 +254,35 @@ class JobLister:
             local_node = self.peers.own()
             if local_node is None:
                 raise PeerRequestFailed(self.peers.why_not_now())
+            request = JobListRequest(is_all, job_id, user)
             started_at = self.clock()
-            until, listing = self._cache.get((is_all, rack, job_id), (0.0, None))
+            until, listing = self._cache.get((request, rack), (0.0, None))
             if listing is None or started_at >= until:
-                listing = await self._query_nodes(local_node, rack, job_id, is_all=is_all)
+                listing = await self._query_nodes(local_node, rack, request)
                 now = self.clock()
                 self._cache = {key: entry for key, entry in self._cache.items() if entry[0] > now}
                 # Cache slow listings longer, so that querying takes at most half the time.
                 until = now + max(CACHE_SECONDS, now - started_at)
-                self._cache[is_all, rack, job_id] = until, listing
+                self._cache[request, rack] = until, listing
             return listing
 
     async def _query_nodes(
-        self, local_node: PeerNode, rack: str, job_id: str, *, is_all: bool
+        self, local_node: PeerNode, rack: str, request: JobListRequest
     ) -> ClusterJobs:
         """List the jobs of all nodes, or of one rack. Backups stand in for nodes that do not
         answer.
         """
+        is_all = request.is_all
         jobs_by_node = {}
         if rack in ("", local_node.rack):
-            jobs, more_count = self.own_jobs(is_all=is_all, job_id=job_id)
-            own = NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
-            jobs_by_node[local_node.node_id] = own
+            jobs_by_node[local_node.node_id] = _node_jobs(local_node, self.own_jobs(request))
         is_discovering = self.is_discovering()
         others = [peer for peer in self.peers.others() if rack in ("", peer.rack)]
         others.sort(key=lambda peer: (peer.name, peer.node_id))
         results = await LISTING.ask_each(
             self.peers,
             others,
-            JobListRequest(is_all, job_id),
+            request,
             node_seconds=NODE_SECONDS,
             all_seconds=ALL_SECONDS,
         )
@@ -279,12 +292,10 @@ class JobLister:
                     node=peer, error=str(result), is_slow=result.code == TIMED_OUT
                 )
             else:
-                if not job_id:
+                if not (request.job_id or request.user):
                     running = (job.job for job in result.jobs if job.phase in LIVE_PHASES)
                     self._seen_running[peer.node_id] = frozenset(running)
-                jobs_by_node[peer.node_id] = NodeJobs(
-                    node=peer, jobs=result.jobs, more_count=result.more_count
-                )
+                jobs_by_node[peer.node_id] = _node_jobs(peer, result)
 
         # A node that counts as failed may still answer. If it does, its own list replaces the
         # backups.
@@ -346,10 +357,17 @@ class JobLister:
         for peer in failed:
             result = results[peer.node_id]
             if not isinstance(result, PeerRequestFailed):
-                listings[peer.node_id] = NodeJobs(
-                    node=peer, jobs=result.jobs, more_count=result.more_count
-                )
+                listings[peer.node_id] = _node_jobs(peer, result)
         return listings
+
+
+def _node_jobs(node: PeerNode, listing: JobList) -> NodeJobs:
+    return NodeJobs(
+        node=node,
+        jobs=listing.jobs,
+        more_count=listing.more_count,
+        more_waiting_count=listing.more_waiting_count,
+    )
 
 
 def _is_row_of(row: ListedJob, workload: Workload) -> bool:

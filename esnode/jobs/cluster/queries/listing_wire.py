@@ -7,8 +7,9 @@ key of `ListedJobRow` appears in the JSON documents by itself.
 """
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
+from itertools import islice, zip_longest
 from typing import Annotated, NamedTuple, TypeVar
 
 from cluster.base.codec import Document, Value, encode_document
@@ -178,6 +179,10 @@ def _read_scheduled(row: Value) -> ListedJob:
     return job
 
 
+_QUEUE_HEAD_COUNT = 50
+_WAITING_PHASES = frozenset(OPEN_PHASES) - frozenset(LIVE_PHASES)
+
+
 class JobListRequest(NamedTuple):
     """Asks a node for its jobs."""
 
@@ -185,6 +190,8 @@ class JobListRequest(NamedTuple):
     """Include the ended jobs."""
     job_id: Annotated[str, _NAME] = ""
     """Leave out esnode's other jobs."""
+    user: Annotated[str, _NAME] = ""
+    """Leave out other users' jobs."""
 
 
 class JobList(NamedTuple):
@@ -195,12 +202,17 @@ class JobList(NamedTuple):
     """Jobs omitted because of the size limit."""
     scheduled: Annotated[tuple[ListedJob, ...], array(Form(_read_scheduled, _row))] = ()
     """The jobs of Slurm or Kubernetes."""
+    more_waiting_count: Annotated[int, number()] = 0
+    """How many of the omitted jobs are queued."""
 
     @classmethod
-    def of(cls, jobs: Sequence[ListedJob], more_count: int) -> "JobList":
-        """Divide the result of `select`."""
+    def of(
+        cls, jobs: Sequence[ListedJob], more_count: int, more_waiting_count: int = 0
+    ) -> "JobList":
+        """Divide the jobs by their kind."""
         own = tuple(job for job in jobs if not job.scheduler)
-        return cls(own, more_count, tuple(job for job in jobs if job.scheduler))
+        scheduled = tuple(job for job in jobs if job.scheduler)
+        return cls(own, more_count, scheduled, more_waiting_count)
 
     @property
     def jobs(self) -> tuple[ListedJob, ...]:
@@ -221,8 +233,8 @@ def select(
     is_all: bool,
     scheduled: Sequence[ListedJob] = (),
     with_usage: Callable[[ListedJob], ListedJob] = lambda job: job,
-) -> tuple[list[ListedJob], int]:
-    """Return the jobs that fit in a response and the number omitted.
+) -> JobList:
+    """Return the jobs that fit in a response, and count the others.
 
     Running jobs come first, then queued jobs (next first), then interrupted jobs or, with
     `is_all`, all ended jobs (newest first). Migrated jobs are listed by their destination.
@@ -239,21 +251,42 @@ def select(
         elif phase is Phase.ENDED and (is_all or view.job.result is Result.INTERRUPTED):
             ended.append(view)
 
-    waiting.sort(key=lambda view: view.standing.position if view.standing else 0)
+    waiting.sort(key=lambda view: view.standing.position if view.standing else math.inf)
 
     # `scheduled` holds the jobs of Slurm or Kubernetes.
     current = [job for job in scheduled if job.phase != Phase.ENDED]
     past = [job for job in scheduled if job.phase == Phase.ENDED]
     candidates: list[JobView | ListedJob] = [*live, *current, *waiting, *past, *reversed(ended)]
-    selected = []
+    first_count = len(live) + len(current) + min(len(waiting), _QUEUE_HEAD_COUNT)
+    selected = {}
     size = 0
-    for entry in candidates[:RESPONSE_JOBS_MAX]:
+    for index in islice(_by_importance(candidates, first_count), RESPONSE_JOBS_MAX):
+        entry = candidates[index]
         job = with_usage(entry if isinstance(entry, ListedJob) else listed(entry))
         size += len(encode_document(_row(job)))
         if size > RESPONSE_BYTES_MAX:
             break
-        selected.append(job)
-    return selected, len(candidates) - len(selected)
+        selected[index] = job
+    jobs = [selected[index] for index in sorted(selected)]
+    listed_waiting = sum(not job.scheduler and job.phase in _WAITING_PHASES for job in jobs)
+    return JobList.of(jobs, len(candidates) - len(jobs), len(waiting) - listed_waiting)
+
+
+def _by_importance(candidates: Sequence[JobView | ListedJob], first_count: int) -> Iterator[int]:
+    """Yield the indices in the order in which jobs get room.
+
+    After the first jobs, each user's waiting and ended jobs take turns. Otherwise one user's sweep
+    would remove every other job from the list.
+    """
+    yield from range(first_count)
+    kinds: dict[tuple[object, bool], list[int]] = {}
+    for index, entry in enumerate(candidates[first_count:], first_count):
+        job = entry if isinstance(entry, ListedJob) else entry.job
+        user = job.user if isinstance(job, ListedJob) else job.owner.uid
+        kinds.setdefault((user, job.phase == Phase.ENDED), []).append(index)
+    yield from (
+        index for turn in zip_longest(*kinds.values()) for index in turn if index is not None
+    )
 
 
 def listed(view: JobView) -> ListedJob:

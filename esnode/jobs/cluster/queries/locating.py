@@ -1,4 +1,4 @@
-"""Finds the nodes that have or had a job, by its name or part of its id.
+"""Finds the nodes that have or had one job, for the route `locate`. Commands use `finding`.
 
 Peers reveal no more than `GET /v1/jobs` shows without authentication.
 """
@@ -70,8 +70,7 @@ def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
             epoch=job.epoch,
             phase=str(job.phase),
             from_node=job.from_node,
-            # Only a recovery brings a job to a node at a later epoch without a source node.
-            is_recovered=job.came_epoch > 1 and not job.from_node,
+            is_recovered=job.is_recovered,
             earlier_attempts=job.earlier_attempts,
             to_node=job.to_node,
             to_name=job.to_name,

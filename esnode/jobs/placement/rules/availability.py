@@ -1,5 +1,6 @@
 """The one definition of a free GPU: the scheduler would start a job of one GPU on it now."""
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from esnode.jobs.placement.rules.filters import NO_USAGE, fit, gpu_refusal, taken, unsuitable
@@ -22,9 +23,19 @@ class Availability(NamedTuple):
     """The most memory that one more shared job may declare; None if unknown."""
 
 
-def availability_by_gpu(machine: NodeCapacity, why_closed: str | None) -> dict[str, Availability]:
-    """Return each GPU's availability. `why_closed` is set if the whole node takes no job."""
+def availability_by_gpu(
+    machine: NodeCapacity, why_closed: str | None, claimed_bytes: Mapping[str, float] | None = None
+) -> dict[str, Availability]:
+    """Return each GPU's availability.
+
+    `why_closed` is set if the whole node takes no job. `claimed_bytes` is the room on each shared
+    GPU that waiting jobs have claimed.
+    """
     by_gpu = {gpu.uuid: _availability_of(gpu) for gpu in machine.gpus}
+    for uuid, availability in by_gpu.items():
+        if left := availability.shared_left_bytes:
+            claimed = left if why_closed is not None else (claimed_bytes or {}).get(uuid, 0)
+            by_gpu[uuid] = availability._replace(shared_left_bytes=int(max(0, left - claimed)))
     free = tuple(gpu for gpu in machine.gpus if by_gpu[gpu.uuid].state is GpuAvailability.FREE)
     if free and why_closed is None:
         refusals = fit(_ANY_GPU, machine).refusals
@@ -39,7 +50,7 @@ def _availability_of(gpu: GpuCapacity) -> Availability:
         job = gpu.holder_name or "a waiting job"
         return Availability(GpuAvailability.RESERVED, f"reserved for {job}")
     if gpu.is_shared:
-        left = 0 if unsuitable(_ANY_GPU, gpu) else left_bytes(gpu)
+        left = 0 if gpu.foreign or unsuitable(_ANY_GPU, gpu) else left_bytes(gpu)
         return Availability(GpuAvailability.IN_USE, is_shared=True, shared_left_bytes=left)
     if taken(gpu) not in ("", NO_USAGE):
         return Availability(GpuAvailability.IN_USE)

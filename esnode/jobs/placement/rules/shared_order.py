@@ -8,6 +8,7 @@ blocked job *awaits* as many shared GPUs as it needs, the emptiest of every node
 and no job behind it joins those.
 """
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import field
@@ -54,6 +55,14 @@ class SharedOrder:
             if position < ahead.awaited[node]
             or ahead.promised_bytes[node, gpu.uuid] > max(0, gpu.left_bytes - declared_bytes)
         )
+
+    def claimed_bytes(self, node: str) -> dict[str, float]:
+        """Return, by UUID, the room on a node that a job behind all others cannot get."""
+        awaited, promised_bytes = self.ahead_of_others
+        return {
+            gpu.uuid: math.inf if position < awaited[node] else promised_bytes[node, gpu.uuid]
+            for position, gpu in enumerate(self.gpus.get(node, ()))
+        }
 
     def nodes_with_room(
         self, job: str, user: str, declared_bytes: int, *, may_add_gpu: bool

@@ -6,7 +6,7 @@ later ones join that GPU while their memory fits. Nothing isolates them from eac
 
 from collections.abc import Iterable, Sequence
 
-from esnode.base.text import counted, size
+from esnode.base.text import counted, room_size
 from esnode.jobs.placement.rules.machine import GpuCapacity, GpuShare
 from esnode.jobs.placement.rules.request import ResourceRequest
 
@@ -73,7 +73,7 @@ def why_not_joinable(request: ResourceRequest, gpu: GpuCapacity) -> str:
     if len(gpu.shares) >= SHARED_JOBS_MAX:
         return f"has {describe_shares(gpu)}, the maximum"
     if left < request.gpu_memory_bytes:
-        return f"has only {size(left)} left to share"
+        return f"has only {room_size(left)} left to share"
     if gpu.uuid in request.awaited_gpus:
         return "takes no more shared jobs while a job ahead in the queue waits"
     if request.user_gpus_left == 0 and not has_job_of(request.user, gpu):

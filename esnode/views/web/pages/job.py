@@ -38,6 +38,8 @@ async def read(scene: Scene) -> None:
     rack = scene.address.rack
     await scene.read_cluster(*filter(None, [rack]))
     await scene.read_work(rack, with_ended=True)
+    if not _rows(scene):  # a node with many jobs lists only some
+        await scene.read_work(rack, with_ended=True, job=scene.address.subject[:26])
     if rows := _rows(scene):
         reads = [partial(scene.read_events, _EVENTS_READ, job=rows[0]["id"][:256])]
         if rows[0]["state"] in LIVE_JOB_STATES:

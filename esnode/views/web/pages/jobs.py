@@ -21,7 +21,7 @@ async def read(scene: Scene) -> None:
     """Fetch the page's documents."""
     rack = scene.address.rack
     await scene.read_cluster(*filter(None, [rack]))
-    await scene.read_work(rack, with_ended=True)
+    await scene.read_work(rack, with_ended=True, user=scene.address.user)
 
 
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
@@ -47,7 +47,11 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         keys = ((job["id"], job["node_name"]) for job in listed)
         return [shown_by_key[key] for key in keys if key in shown_by_key][:_JOBS_MAX]
 
+    more_waiting, more_ended = scene.unlisted_counts()
+    # An agent of 0.12.0 counts all users' jobs, and only as a whole.
+    more_ended *= not (address.user or address.show == "failed")
     return {
+        "is_cut": bool(more_waiting or more_ended),
         "more_counts": more_counts,
         "is_user_hidden": bool(address.user) and NOTICE_KEY in scene.document("jobs"),
         "title": f"{title} in rack {rack}" if rack else title,
@@ -55,7 +59,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "running": rows(by_attention(running)),
         "running_count": len(running),
         "waiting": rows(waiting),
-        "waiting_count": len(waiting),
+        "waiting_count": len(waiting) + more_waiting,
         "ended": rows(ended),
-        "ended_count": len(ended),
+        "ended_count": len(ended) + more_ended,
     }

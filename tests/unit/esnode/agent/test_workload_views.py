@@ -13,6 +13,7 @@ from esnode.insights.accounting.meter import UsageMeter
 from esnode.insights.accounting.sources import UsageSources
 from esnode.insights.aiops.engine import Engine
 from esnode.jobs.cluster.evacuation.drain_plan import plan_local
+from esnode.jobs.cluster.queries.listing_wire import JobListRequest
 from esnode.jobs.inventory.scheduler_jobs import SchedulerJob
 from esnode.model.readings.gpu import GpuProcess, ProcessOwner
 from esnode.model.readings.work import Allocation, AllocationReading, WorkReading
@@ -125,7 +126,8 @@ async def views(agent):
     node = agent.node
     migration = node.migration
     steps = await plan_local(migration.scheduler, migration.plan_scheduler_drain)
-    jobs, _ = decode_job_list(encode_job_list(*migration.listing.own_jobs(is_all=False)))
+    own = migration.listing.own_jobs(JobListRequest(is_all=False))
+    jobs, _ = decode_job_list(encode_job_list(own.jobs, own.more_count))
     local = [view.job.name for view in node.work.views()]
     local += [other.owner.display_name for other in node.work.others.now]
     _, _, facts = PolicyEngine(node.policies._deps, None).survey()

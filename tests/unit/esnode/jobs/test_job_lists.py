@@ -55,18 +55,39 @@ def test_running_jobs_come_first_and_ended_jobs_only_on_request() -> None:
         submitted(), starting(), ended(), submitted(OTHER), submitted(THIRD), starting(THIRD)
     )
 
-    assert [reported.job for reported in select(known, is_all=False)[0]] == [THIRD, OTHER]
-    assert [reported.job for reported in select(known, is_all=True)[0]] == [THIRD, OTHER, JOB]
+    assert [reported.job for reported in select(known, is_all=False).jobs] == [THIRD, OTHER]
+    assert [reported.job for reported in select(known, is_all=True).jobs] == [THIRD, OTHER, JOB]
 
 
 def test_jobs_omitted_from_a_full_response_are_counted() -> None:
     (view,) = views(submitted(), waits=("ü" * 300,))
 
-    reported, more_count = select([view] * 500, is_all=False)
+    listing = select([view] * 500, is_all=False)
 
-    assert len(encode_job_list(reported, more_count)) <= RESPONSE_BYTES_MAX + 100
-    assert len(reported) > 50
-    assert len(reported) + more_count == 500
+    assert len(encode_job_list(listing.jobs, listing.more_count)) <= RESPONSE_BYTES_MAX + 100
+    assert len(listing.jobs) > 50
+    assert len(listing.jobs) + listing.more_count == 500
+    assert listing.more_waiting_count == listing.more_count
+
+
+def test_a_sweep_leaves_room_for_the_head_of_the_queue_and_for_other_users():
+    (view,) = views(submitted())
+    (past,) = views(submitted(), starting(), ended())
+
+    def copy(of, name, uid):
+        owner = replace(of.job.owner, uid=uid, user=f"user{uid}")
+        spec = replace(of.job.spec, name=name)
+        return replace(of, job=replace(of.job, owner=owner, spec=spec))
+
+    sweep = [copy(view, f"sweep-{number}", 1) for number in range(2000)]
+    others = [copy(past, "finished", 2), *sweep, copy(view, "late", 3)]
+
+    listing = select(others, is_all=True)
+
+    names = [job.name for job in listing.jobs]
+    assert names[:50] == [f"sweep-{number}" for number in range(50)]
+    assert names[-2:] == ["late", "finished"]
+    assert len(names) + listing.more_count == 2002
 
 
 def test_migrating_job_is_listed_once_at_its_current_node() -> None:

@@ -34,7 +34,7 @@ class Chat:
         self.messages += [(trio.current_time(), notice.summary) for notice in notices]
         return len(notices), SimpleNamespace(failure="")
 
-    def told_count(self):
+    def end_count(self):
         counts = (re.match(r"(\d+) jobs", text) for _, text in self.messages)
         return sum(int(count[1]) if count else 1 for count in counts)
 
@@ -73,7 +73,7 @@ async def test_a_user_gets_at_most_30_messages_a_day_and_every_end_is_told(
 
     times = [seconds for seconds, _ in chat.messages]
     assert all(later - seconds >= 86_400 for seconds, later in zip(times, times[30:], strict=False))
-    assert chat.told_count() == 760
+    assert chat.end_count() == 760
     assert times[-1] - ended_at <= (60 if is_sweep else 3660)
 
 

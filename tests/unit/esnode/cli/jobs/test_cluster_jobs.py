@@ -157,8 +157,9 @@ def test_bad_selection_or_limit_is_a_usage_error(machine, agent, words, error):
 
 def test_selection_names_the_nodes_that_it_could_not_search(machine, agent):
     jobs = [job("sweep1", "n1"), job("thesis", "n1"), job("sweep2", "n1") | {"user": "bob"}]
-    silent = message("n3", "no answer within 2 s", None) | {"node": "cd"}
-    agent.answers["/v1/cluster/jobs?standalone=1"] = answer(jobs, message("n1"), silent)
+    silent = {"node": "cd", "name": "n3", "trouble": "no answer within 2 s"}
+    agent.answers["/v1/jobs"] = 200, {"jobs": jobs}
+    agent.found = {"silent_nodes": [silent]}
 
     done = run_job(machine, "cancel", "--user", "ada", "--dry-run", "SWEEP*")
 

@@ -8,9 +8,11 @@ from cluster.base import system
 from esnode import client
 from esnode.cli.jobs.client import find_job
 from esnode.client import AgentEndpoint
+from esnode.model.routes.jobs import FIND_JOBS
 from esnode.sdk.base.errors import NotAllowed, Unreachable
 from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.job_control import plan_stop
+from tests.support.fakes.agent_api import found_jobs
 
 
 def job(job_id: str, phase: str, name: str = "ticker") -> dict[str, Any]:
@@ -57,15 +59,18 @@ def cluster(monkeypatch):
             | ({"backup": {"is_unprotected": False, "advice": ""}} if phase == "held" else {})
             for number, (user, phase, node) in enumerate(map(str.split, places))
         ]
-        found = [row for row in rows if row["phase"] != "held"]
-        down = {row["node"]: "down" for row in rows if row["phase"] == "held"}
-        answers = {
-            "/v1/jobs": {"jobs": [row for row in rows if row["node"] == "n1"]},
-            "/v1/control/jobs/locate": {"node": "n1", "jobs": found, "unreachable": down},
-        }
+        held = [row for row in rows if row["phase"] == "held"]
+        silent = [{"node": row["node"], "name": row["node"], "trouble": "down"} for row in held]
+        found = found_jobs(
+            [row for row in rows if row not in held],
+            node="n1",
+            caller="ada",
+            held=held,
+            silent_nodes=silent,
+        )
 
         def answer(_, path, **__):
-            return answers.get(path.partition("?")[0], {"jobs": rows, "nodes": []})
+            return found if path.startswith(FIND_JOBS.path) else {"jobs": rows, "nodes": []}
 
         monkeypatch.setattr(client, "request_document", answer)
         monkeypatch.setattr(system, "user_name", lambda: "ada")

@@ -319,12 +319,13 @@ def test_wait_outlasts_a_restart_of_the_agent(
     monkeypatch.setattr(_wait, "WATCH_ELSEWHERE_SECONDS", 0.01)
     starting = 503, {"error": "the agent is starting", "code": "starting"}
     listed = agent.answers["/v1/jobs"]
-    lists = iter([listed, starting, listed])
-    documents = iter([starting, (200, GONE)])
-    agent.answers["/v1/jobs"] = lambda: next(lists)
-    standalone = {"error": "the node is not in a cluster", "code": "no-cluster"}
-    agent.answers["/v1/cluster/jobs?standalone=1&all=1"] = (409, standalone)
-    agent.answers[f"/v1/jobs/{JOB}"] = lambda: next(documents)
+    documents = iter([(starting, starting), (listed, (200, GONE))])
+
+    def read_job():
+        agent.answers["/v1/jobs"], document = next(documents)
+        return document
+
+    agent.answers[f"/v1/jobs/{JOB}"] = read_job
     agent.answers[f"/v1/jobs/{JOB}/trace"] = traced("ended", "succeeded", "exit 0")
 
     done = run("job", "wait", "counter")

@@ -28,6 +28,7 @@ def moves() -> MigrationService:
         replacer=unused,
         staying=unused,
         listing=unused,
+        finder=unused,
         backups=unused,
         recovery=unused,
         gpus=unused,

@@ -1,0 +1,81 @@
+"""Patterns for job names: shell wildcards, and ranges of numbers as in ``lr-[10-20]``. No I/O.
+
+Brackets hold numbers only if they have a `-` or a `,`, and a number of several digits. Otherwise
+they are a set of characters, so ``lr-[12]`` and ``lr-[0-9]*`` mean what they do in a shell.
+"""
+
+import re
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from typing import NamedTuple
+
+_NUMBERS = re.compile(r"\[(?=[0-9,-]*[,-])(?=[0-9,-]*[0-9]{2})([0-9]+(?:[,-][0-9]+)*)\]")
+_RANGE = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
+_DIGITS = re.compile("[0-9]{1,9}")
+
+
+class _Range(NamedTuple):
+    first: int
+    last: int
+    width: int
+    """Shorter numbers have leading zeros, as in a list of nodes."""
+
+
+def is_pattern(text: str) -> bool:
+    """Whether a text has wildcards or ranges."""
+    return any(character in text for character in "*?[")
+
+
+def has_ranges(pattern: str) -> bool:
+    """Whether a pattern has numbers in brackets, which 0.12.0 would read as characters."""
+    return bool(_parse(pattern)[1])
+
+
+def matches_name(pattern: str, name: str) -> bool:
+    """Whether a name or a pattern, in any case, stands for a job's name.
+
+    A range takes a whole number of the name, so ``lr-[10-20]*`` does not match ``lr-105``.
+    """
+    texts, numbers = _parse(pattern)
+    starts = {0}
+    for text, ranges, following in zip(texts, numbers, texts[1:], strict=False):
+        starts = {
+            end
+            for start in starts
+            for begin, end in _numbers_in(name, start, ranges)
+            if fnmatchcase(name[start:begin], text)
+            and _is_edge(name[start:begin][-1:], text[-1:])
+            and _is_edge(name[end : end + 1], following[:1])
+        }
+    return any(fnmatchcase(name[start:], texts[-1]) for start in starts)
+
+
+def _is_edge(in_name: str, in_pattern: str) -> bool:
+    """A digit may touch a range's number only if the pattern spells it, as in ``run1[00-20]``."""
+    return not in_name.isdigit() or in_pattern.isdigit()
+
+
+def _numbers_in(name: str, start: int, ranges: tuple[_Range, ...]) -> Iterator[tuple[int, int]]:
+    """Yield each span of digits that is in one of the ranges."""
+    for begin in range(start, len(name)):
+        found = _DIGITS.match(name, begin)
+        for end in range(begin + 1, found.end() + 1) if found else ():
+            digits = name[begin:end]
+            number = int(digits)
+            if any(
+                first <= number <= last and digits == str(number).zfill(width)
+                for first, last, width in ranges
+            ):
+                yield begin, end
+
+
+@lru_cache(maxsize=4096)
+def _parse(pattern: str) -> tuple[tuple[str, ...], tuple[tuple[_Range, ...], ...]]:
+    """Return the texts around the bracketed numbers, and those. A bad range matches nothing."""
+    parts = _NUMBERS.split(pattern.lower())
+    numbers = []
+    for listed in parts[1::2]:
+        found = filter(None, map(_RANGE.fullmatch, listed.split(",")))
+        numbers.append(tuple(_Range(int(m[1]), int(m[2] or m[1]), len(m[1])) for m in found))
+    return tuple(parts[::2]), tuple(numbers)

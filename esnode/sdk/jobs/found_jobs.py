@@ -1,0 +1,200 @@
+"""Asks the agent's job query, and groups the nodes' records by job.
+
+A job that has migrated has a record on every node that has had it. A job's *epoch* rises when it
+changes nodes, so the record with the highest epoch is on its present owner. A job is *held* if its
+node is down, so that it is known only from a backup on another node.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import field
+from typing import TYPE_CHECKING, cast
+
+import msgspec
+
+from cluster.base import system
+from cluster.base.structs import dataclass
+from esnode.client import AgentRefused, AgentUnreachable
+from esnode.client.routes import fetch
+from esnode.jobs.model.job_query import WORDS_CHARACTERS_MAX, JobQuery
+from esnode.model.documents.jobs import AnyJob, ClusterJob, FoundJob, FoundJobs, QueriedNode
+from esnode.model.job_states import SENT_PHASES, JobState, Phase
+from esnode.model.routes.jobs import FIND_JOBS, NODE_JOBS
+from esnode.sdk.jobs.jobs import fetch_cluster_jobs, user_of
+
+if TYPE_CHECKING:
+    from esnode.client import AgentEndpoint
+    from esnode.sdk.base.session import Session
+
+QUERY_SECONDS = 30.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobNode:
+    """A node that has or had a job."""
+
+    name: str
+    """Empty if only the local agent was queried."""
+    endpoint: "AgentEndpoint"
+    record: AnyJob
+    """The job's document on this node."""
+    node_id: str = ""
+    """Empty if only the local agent was queried."""
+    is_unreachable: bool = False
+    """The job was sent to this node, which does not answer. `record` is then the sender's."""
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether requests to this node are forwarded."""
+        return self.endpoint.wrap is not None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocatedJob:
+    """A job and the nodes that know it."""
+
+    id: str
+    nodes: tuple[JobNode, ...]
+    """Oldest epoch first; the last is the owner."""
+    unreachable: str = ""
+    """The nodes that could not be searched, with the cause."""
+    lost_nodes: tuple[str, ...] = ()
+    """Nodes that had the job after it started, and are down, removed or have forgotten it."""
+    node_names: Mapping[str, str] = field(default_factory=dict)
+    """By node ID."""
+    other_user: str = ""
+    """The job's user, unless that is the caller."""
+
+    @property
+    def label(self) -> str:
+        """Names the job in a plan."""
+        return f"job {self.id} of {self.other_user}" if self.other_user else f"job {self.id}"
+
+    @property
+    def owner(self) -> JobNode:
+        """The node that has the job, or on which the job ended."""
+        return self.nodes[-1]
+
+
+def query_of(
+    words: Sequence[str] = (), users: Iterable[str] = (), *, ids: bool = False, ended: bool = False
+) -> JobQuery:
+    """Build a query. Too many words for one request select every name, so filter the result."""
+    text = " ".join(words)
+    is_usable = len(text) <= WORDS_CHARACTERS_MAX and all(len(word.split()) == 1 for word in words)
+    return JobQuery(words=text * is_usable, users=",".join(sorted(users)), ids=ids, ended=ended)
+
+
+def find_jobs(
+    endpoint: "AgentEndpoint",
+    query: JobQuery,
+    *,
+    is_own: bool = False,
+    timeout_seconds: float = QUERY_SECONDS,
+) -> FoundJobs:
+    """Return all nodes' records. `is_own` selects the caller's, whom only the agent may know."""
+    parameters = msgspec.to_builtins(query) | {"me": is_own, "wait": timeout_seconds / 2}
+    try:
+        found = fetch(endpoint, FIND_JOBS, query=parameters, timeout_seconds=timeout_seconds)
+    except AgentRefused as refused:
+        if refused.status != 404:
+            raise
+        found = _without_query(endpoint, timeout_seconds)
+    if is_own:
+        query = msgspec.structs.replace(query, users=found["caller"])
+    _read_older_nodes(endpoint, query, found, timeout_seconds)
+    return found
+
+
+def _without_query(endpoint: "AgentEndpoint", timeout_seconds: float) -> FoundJobs:
+    """An agent of 0.12.0 has no query, so each of its nodes is read like an older node."""
+    listing = fetch_cluster_jobs(
+        endpoint, is_all=True, timeout_seconds=timeout_seconds, may_be_standalone=True
+    )
+    nodes: list[QueriedNode] = [
+        {"node": node["node"], "name": node["name"], "trouble": node["trouble"]}
+        for node in listing["nodes"]
+    ]
+    silent = {node["node"] for node in nodes if node["trouble"]}
+    return {
+        "schema": FIND_JOBS.schema,
+        "caller": system.user_name(),
+        "node": nodes[0]["node"],
+        "jobs": [],
+        "held": [job for job in listing["jobs"] if job["node"] in silent],
+        "silent_nodes": [node for node in nodes if node["trouble"]],
+        "older_nodes": [node for node in nodes if not node["trouble"]],
+        "names": {node["node"]: node["name"] for node in nodes if node["node"]},
+        "warning": listing.get("warning"),
+        "is_starting": False,
+        "is_discovering": listing.get("is_discovering", False),
+    }
+
+
+def _read_older_nodes(
+    endpoint: "AgentEndpoint", query: JobQuery, found: FoundJobs, timeout_seconds: float
+) -> None:
+    def is_selected(row: AnyJob) -> bool:
+        return query.selects(row["id"], row["name"], user_of(row), row["phase"])
+
+    found["held"] = list(filter(is_selected, found["held"]))
+    for node in found["older_nodes"]:
+        node_id = None if node["node"] == found["node"] else node["node"]
+        try:
+            document = fetch(endpoint, NODE_JOBS, node_id=node_id, timeout_seconds=timeout_seconds)
+        except (AgentRefused, AgentUnreachable) as error:
+            found["silent_nodes"].append(node | {"trouble": str(error)})
+            continue
+        where = {"node": node["node"], "node_name": node["name"]}
+        found["jobs"] += (
+            cast("FoundJob", {**row, **where}) for row in document["jobs"] if is_selected(row)
+        )
+
+
+def silent_names(found: FoundJobs) -> list[str]:
+    """Return the names of the nodes whose jobs are unknown."""
+    return [node["name"] for node in found["silent_nodes"]]
+
+
+def unreachable_text(found: FoundJobs) -> str:
+    """Name the silent nodes with the reasons; empty if there are none."""
+    return ", ".join(f"{node['name']} ({node['trouble']})" for node in found["silent_nodes"])
+
+
+def located_jobs(
+    session: "Session", found: FoundJobs, *, with_held: bool = False
+) -> list[LocatedJob]:
+    """Group the records by job. `with_held` lets a backup stand in for a silent node's record."""
+    rows: list[FoundJob | ClusterJob] = [*found["jobs"], *(found["held"] if with_held else ())]
+    silent_ids = {node["name"]: node["node"] or "" for node in found["silent_nodes"]}
+
+    def node_of(row: AnyJob, node_id: str, name: str, *, is_unreachable: bool = False) -> JobNode:
+        endpoint = session.endpoint_for(via=found["node"] or "", to=node_id)
+        return JobNode(
+            name=name, endpoint=endpoint, record=row, node_id=node_id, is_unreachable=is_unreachable
+        )
+
+    histories: dict[str, list[JobNode]] = {}
+    for row in sorted(rows, key=_ownership_order):
+        histories.setdefault(row["id"], []).append(
+            node_of(row, row["node"] or "", row["node_name"])
+        )
+    unreachable = unreachable_text(found)
+    jobs = []
+    for job_id, nodes in histories.items():
+        last = nodes[-1].record
+        if last["phase"] == Phase.GONE and (name := str(last.get("to_node"))) in silent_ids:
+            nodes.append(node_of(last, silent_ids[name], name, is_unreachable=True))
+        job = LocatedJob(
+            id=job_id,
+            nodes=tuple(nodes),
+            unreachable=unreachable,
+            node_names=found["names"],
+            other_user="" if user_of(last) == found["caller"] else user_of(last),
+        )
+        jobs.append(job)
+    return jobs
+
+
+def _ownership_order(row: AnyJob) -> tuple[int, bool, bool]:
+    """Sort a job's latest owner last. The source of a move records the same epoch as its target."""
+    return row.get("epoch", 0), row["phase"] not in SENT_PHASES, row["phase"] != JobState.HELD
