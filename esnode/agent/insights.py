@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from cluster.status.conditions import Condition, ConditionDocument
-from esnode.agent.api import aiops as aiops_api
-from esnode.agent.api import minute_history as _minute_history
 from esnode.agent.api.query_string import BadQuery, parse_query
+from esnode.agent.api.routes import aiops as aiops_api
+from esnode.agent.api.routes import minute_history as _minute_history
 from esnode.agent.api.snapshot_cache import SnapshotCache
 from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.agent.controller import Controller
@@ -162,14 +162,14 @@ class Insights:
         app.serve(TIMELINE)(self._get_timeline)
         self._minutes_api.add_routes(app)
         if self.recorder:
-            from esnode.agent.api.history import HistoryApi
+            from esnode.agent.api.routes.history import HistoryApi
 
             HistoryApi(self.recorder).add_routes(app)
         else:
             app.serve(HISTORY_EXPORT)(_history_is_off)
             app.serve(HISTORY)(_history_is_off)
         if self.demand:
-            from esnode.agent.api.history import HistoryApi
+            from esnode.agent.api.routes.history import HistoryApi
 
             HistoryApi(self.demand).add_demand_route(app)
         else:

@@ -10,7 +10,7 @@ from esnode.agent.api.web import HIDES_NAMES, App, Request, Response
 from esnode.base.thread_pools import thread_pool
 
 if TYPE_CHECKING:
-    from esnode.agent.api.web_view import WebView
+    from esnode.agent.api.routes.web_view import WebView
 
 
 class LazyWebView:
@@ -34,6 +34,6 @@ class LazyWebView:
         return await self._views[hides_names].respond(request)
 
     def _load(self, hides_names: bool) -> "WebView":
-        from esnode.agent.api.web_view import WebView
+        from esnode.agent.api.routes.web_view import WebView
 
         return WebView(hiding_names(self._app, Restriction()) if hides_names else self._app)

@@ -280,7 +280,7 @@ def _check_node_meter(endpoint: "AgentEndpoint") -> Iterator[Check]:
     """Report the meter's timing, which only a running agent has had the time to learn."""
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.client.routes import fetch
-    from esnode.views.text.node_meter import describe_peak_gain, describe_timing
+    from esnode.views.text.power.node_meter import describe_peak_gain, describe_timing
 
     try:
         power = fetch(endpoint, NODE_POWER)

@@ -31,18 +31,18 @@ from esnode.model.routes.jobs import CLUSTER_GPUS
 from esnode.sdk.base.errors import parsing_response
 from esnode.sdk.base.nodes import shown_node_name
 from esnode.sdk.jobs.jobs import fetch_cluster_jobs
-from esnode.views.text import fields
-from esnode.views.text.filter import parse_filter, parse_order, sort_rows
 from esnode.views.text.free_gpus import availability_lines
 from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
-from esnode.views.text.jobs import job_state, last_known_state, missing_jobs, speed_notes
-from esnode.views.text.table import TableStyle, lay_out, with_left_out
+from esnode.views.text.jobs.table import job_state, last_known_state, missing_jobs, speed_notes
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.filter import parse_filter, parse_order, sort_rows
+from esnode.views.text.tables.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
     from esnode.model.documents.status import NodeStatus
-    from esnode.views.text.columns import Column
+    from esnode.views.text.tables.columns import Column
 
 
 _TIMEOUT_SECONDS = 35.0

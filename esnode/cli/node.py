@@ -20,7 +20,7 @@ from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.model.documents.overview import NodeOverview
 from esnode.views.text.cluster_text import colored, plain
 from esnode.views.text.node_overview import REFRESH_SECONDS, TABLES
-from esnode.views.text.table import TableStyle, lay_out
+from esnode.views.text.tables.table import TableStyle, lay_out
 from esnode.views.text.text import one_line
 
 

@@ -34,7 +34,7 @@ from esnode.sdk.base.text import budget_text
 from esnode.sdk.forecast.capacity import read_domain
 from esnode.sdk.forecast.predictions import predict_observed_racks
 from esnode.sdk.forecast.present_work import WORK_SECONDS_MIN
-from esnode.views.text.gain import effect_sentences, estimated_demand_warning
+from esnode.views.text.power.gain import effect_sentences, estimated_demand_warning
 
 if TYPE_CHECKING:
     from esnode.model.routes.route import Query

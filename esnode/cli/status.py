@@ -12,8 +12,8 @@ from esnode.cli.ignored_conditions import ignore_advice, ignored_entries, ignore
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.text import echo, echo_colored, fitted
 from esnode.views.text.cluster_text import colored, plain
+from esnode.views.text.power.verdict import verdict_lines
 from esnode.views.text.text import sanitize_document, table
-from esnode.views.text.verdict import verdict_lines
 
 if TYPE_CHECKING:
     from esnode.model.documents.status import NodeStatus

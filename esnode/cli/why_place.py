@@ -25,9 +25,9 @@ from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.wiring.ids import is_circuit_domain
 from esnode.sdk.alerts import list_alerts
 from esnode.views.text.alerts import alert_place, alert_text
-from esnode.views.text.budget_advice import budget_advice
-from esnode.views.text.verdict import verdict_lines
-from esnode.views.text.watt_holders import binding_domain, watt_holders
+from esnode.views.text.power.budget_advice import budget_advice
+from esnode.views.text.power.verdict import verdict_lines
+from esnode.views.text.power.watt_holders import binding_domain, watt_holders
 
 _ALERTS_MAX = 10
 _UNFOLDED_MAX = 3

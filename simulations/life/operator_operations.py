@@ -11,7 +11,7 @@ from cluster.identity.operator_records import OpaqueCommand, sign_record
 from cluster.membership.records import encode_membership_record
 from cluster.power.domain_ids import domain_id_of
 from cluster.power.ledger.commands import BudgetSet, encode_power_command
-from esnode.views.text.site_tree import needs_attention
+from esnode.views.text.power.site_tree import needs_attention
 from simulations.life import claims, operations, site_operations
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.expectations import Limit

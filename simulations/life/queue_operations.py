@@ -179,10 +179,10 @@ class _CentralQueue:
         async def owner_of(caller: Caller) -> Owner:
             return Owner(uid=caller.uid, gid=caller.gid, user=user)
 
-        original = patch("esnode.agent.api.jobs:owner_of", owner_of)
+        original = patch("esnode.agent.api.routes.jobs:owner_of", owner_of)
         command = f"job submit --name {job.name} --gpus {gpu_count} {options} -- true"
         self._expect_success(self._life.run(server, command).exit_code)
-        patch("esnode.agent.api.jobs:owner_of", original)
+        patch("esnode.agent.api.routes.jobs:owner_of", original)
         self._life.loop.sleep(0.2)
         return job.name
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import trio
 
 from cluster.base.structs import replace
-from esnode.agent.api.minute_history import MinuteHistoryApi, Options
+from esnode.agent.api.routes.minute_history import MinuteHistoryApi, Options
 from esnode.config import Config
 from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder
 from esnode.model.domain_draw import Load, add_loads

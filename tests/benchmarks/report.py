@@ -11,7 +11,7 @@ from statistics import fmean, median
 
 import trio
 
-from esnode.agent.api.report import encode
+from esnode.agent.api.routes.report import encode
 from esnode.insights.accounting.collector import collect_report
 from esnode.insights.accounting.store import FILE_NAME
 from esnode.insights.accounting.usage import UsageQuery

@@ -177,7 +177,7 @@ UNKNOWN_TO_THE_MESSAGE = {
     "esnode/cli/cluster/screen.py": {"NODE", "RACK"},  # any row of a table
     "esnode/cli/diagnostics.py": {"JOB"},  # the operator chooses which job to give up
     "esnode/cli/jobs/many.py": {"JOB"},  # the arguments could not be parsed
-    "esnode/cli/jobs/submit.py": {"JOB"},  # the job to wait for
+    "esnode/cli/jobs/submit/command.py": {"JOB"},  # the job to wait for
     "esnode/cli/listings.py": {"RACK"},
     "esnode/cli/shared/guesses.py": {
         "RACK",

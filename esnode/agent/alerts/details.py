@@ -8,7 +8,7 @@ import trio
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.status.conditions import ConditionDocument
-from esnode.agent.api.peer_reads import READ
+from esnode.agent.api.routes.peer_reads import READ
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.codecs import as_json
 from esnode.jobs.cluster.queries.forwarding_wire import Reply

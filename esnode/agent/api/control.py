@@ -9,12 +9,6 @@ from cluster.base.errors import PeerFault
 from cluster.base.files import CredentialsError
 from cluster.identity.enrolment import NodeKeys
 from esnode.agent.api.access.requests import caller_name, set_subject
-from esnode.agent.api.cluster import add_cluster_routes
-from esnode.agent.api.job_terminal import add_terminal_route
-from esnode.agent.api.job_update import add_update_route
-from esnode.agent.api.jobs import add_job_controls, add_job_views
-from esnode.agent.api.orchestrator import add_orchestrator_routes
-from esnode.agent.api.power import add_power_routes
 from esnode.agent.api.request_body import (
     BadRequest,
     base64_field,
@@ -22,6 +16,12 @@ from esnode.agent.api.request_body import (
     optional_string,
     required_string,
 )
+from esnode.agent.api.routes.cluster import add_cluster_routes
+from esnode.agent.api.routes.job_terminal import add_terminal_route
+from esnode.agent.api.routes.job_update import add_update_route
+from esnode.agent.api.routes.jobs import add_job_controls, add_job_views
+from esnode.agent.api.routes.orchestrator import add_orchestrator_routes
+from esnode.agent.api.routes.power import add_power_routes
 from esnode.agent.api.web import (
     App,
     HTTPException,

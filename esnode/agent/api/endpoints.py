@@ -13,9 +13,7 @@ from esnode import __version__
 from esnode.agent.api.access.guard import protect
 from esnode.agent.api.access.recorder import AccessRecorder
 from esnode.agent.api.access.requests import origin_of
-from esnode.agent.api.audit import add_audit_search
 from esnode.agent.api.auth import auth_policy_of
-from esnode.agent.api.calibration import add_calibration_controls
 from esnode.agent.api.certificate import Certificate, TlsUnusable
 from esnode.agent.api.control import make_control_app
 from esnode.agent.api.control_socket import (
@@ -25,20 +23,22 @@ from esnode.agent.api.control_socket import (
     may_connect,
     open_control_socket,
 )
-from esnode.agent.api.events import add_event_controls, add_event_views
-from esnode.agent.api.forwarding import add_forwarding_routes, serve_peers
-from esnode.agent.api.gpus import add_gpu_controls
-from esnode.agent.api.guardrails import add_guardrail_controls, add_guardrail_views
 from esnode.agent.api.listener import ListenError
 from esnode.agent.api.metrics import with_metrics
-from esnode.agent.api.migrations import add_migration_controls, add_migration_views
 from esnode.agent.api.names.audience import Audience
 from esnode.agent.api.names.middleware import with_name_rules
 from esnode.agent.api.node import add_status_routes, make_app
-from esnode.agent.api.peer_reads import READ, add_peer_reads, answer_read
-from esnode.agent.api.policy import add_policy_controls, add_policy_views
+from esnode.agent.api.routes.audit import add_audit_search
+from esnode.agent.api.routes.calibration import add_calibration_controls
+from esnode.agent.api.routes.events import add_event_controls, add_event_views
+from esnode.agent.api.routes.forwarding import add_forwarding_routes, serve_peers
+from esnode.agent.api.routes.gpus import add_gpu_controls
+from esnode.agent.api.routes.guardrails import add_guardrail_controls, add_guardrail_views
+from esnode.agent.api.routes.migrations import add_migration_controls, add_migration_views
+from esnode.agent.api.routes.peer_reads import READ, add_peer_reads, answer_read
+from esnode.agent.api.routes.policy import add_policy_controls, add_policy_views
+from esnode.agent.api.routes.settings import add_settings_view
 from esnode.agent.api.server import CONTROL_CONNECTIONS_MAX, Server
-from esnode.agent.api.settings import add_settings_view
 from esnode.agent.api.snapshot_cache import SnapshotCache
 from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.base.socket_access import GROUP, USERS_GROUP
@@ -165,7 +165,7 @@ class Endpoints:
         if self.scheduler is None:
             app.serve(SCHEDULER)(_no_scheduler)
             return
-        from esnode.agent.api.scheduler import add_scheduler_controls, add_scheduler_views
+        from esnode.agent.api.routes.scheduler import add_scheduler_controls, add_scheduler_views
 
         add_scheduler_views(app, self.scheduler)
         if with_controls:

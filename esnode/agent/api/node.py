@@ -11,11 +11,11 @@ import trio
 from cluster.status.conditions import ConditionKind
 from esnode import __version__
 from esnode.agent.api.auth import AuthMiddleware, AuthPolicy
-from esnode.agent.api.cluster import add_cluster_routes
-from esnode.agent.api.jobs import add_job_controls, add_job_views
 from esnode.agent.api.negotiate import wants_html
-from esnode.agent.api.orchestrator import add_orchestrator_routes
-from esnode.agent.api.power import add_power_routes
+from esnode.agent.api.routes.cluster import add_cluster_routes
+from esnode.agent.api.routes.jobs import add_job_controls, add_job_views
+from esnode.agent.api.routes.orchestrator import add_orchestrator_routes
+from esnode.agent.api.routes.power import add_power_routes
 from esnode.agent.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.agent.api.status import is_healthy
 from esnode.agent.api.web import (

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from cluster.base.ids import NodeId
 from esnode import __version__
 from esnode.agent.api.publisher import AgentCounters
-from esnode.agent.api.report import ReportApi
+from esnode.agent.api.routes.report import ReportApi
 from esnode.agent.api.snapshot_cache import SnapshotCache
 from esnode.agent.assembly.control import make_executor
 from esnode.agent.assembly.events import make_events

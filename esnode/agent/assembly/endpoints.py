@@ -5,8 +5,8 @@ from typing import Any
 
 from esnode.agent.api.endpoints import Endpoints
 from esnode.agent.api.names.audience import Audience
-from esnode.agent.api.power_limits import add_limit_routes
 from esnode.agent.api.publisher import SnapshotPublisher
+from esnode.agent.api.routes.power_limits import add_limit_routes
 from esnode.agent.api.web import App
 from esnode.agent.assembly.components import Components
 from esnode.agent.assembly.observations import unusable_gpus

@@ -16,7 +16,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED
 from esnode.model.codes import warning_meanings
 from esnode.model.documents.cluster import ClusterStatus, MemberStatus, RackStatus
 from esnode.views.text.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
-from esnode.views.text.filter import BadExpression
+from esnode.views.text.tables.filter import BadExpression
 
 NONE = "none"
 _OTHERS = ("overcap", "stale", "gpus", "views", "warning", "critical")

@@ -21,7 +21,7 @@ from esnode.cli.shared.table_options import usage_errors
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.model.documents.membership import RackDetail
 from esnode.sdk.base.errors import parsing_response
-from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS
+from esnode.views.text.tables.columns import NODE_COLUMNS, RACK_COLUMNS
 
 
 @exits_on_error

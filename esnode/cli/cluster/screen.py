@@ -37,9 +37,6 @@ from esnode.views.text.cluster_text import (
     quantity,
     whole_figure,
 )
-from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
-from esnode.views.text.draw import draw_mark
-from esnode.views.text.filter import Condition, SortOrder, sort_rows
 from esnode.views.text.folding import (
     ROWS_MAX,
     TROUBLED_MAX,
@@ -48,13 +45,16 @@ from esnode.views.text.folding import (
     summaries_note,
 )
 from esnode.views.text.free_gpus import counts_text, is_partial_sum
-from esnode.views.text.freeze import freeze_line
-from esnode.views.text.power import usable_prefix
-from esnode.views.text.rows import RowT
-from esnode.views.text.site_tree import fold_tree, indented_name, notes_of, overview_rows
-from esnode.views.text.table import TableStyle, choose_columns, lay_out, with_left_out
+from esnode.views.text.power.draw import draw_mark
+from esnode.views.text.power.freeze import freeze_line
+from esnode.views.text.power.site_tree import fold_tree, indented_name, notes_of, overview_rows
+from esnode.views.text.power.states import usable_prefix
+from esnode.views.text.power.verdict import protection_counts, verdict_lines, work_lines, worst_work
+from esnode.views.text.tables.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
+from esnode.views.text.tables.filter import Condition, SortOrder, sort_rows
+from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.views.text.text import at_width, table
-from esnode.views.text.verdict import protection_counts, verdict_lines, work_lines, worst_work
 
 _RACKS_SHOWN_MAX = 4
 _INDENT = " " * len(" power  ")

@@ -24,8 +24,8 @@ from esnode.model.documents.cluster import ClusterStatus
 from esnode.model.routes.route import Query
 from esnode.sdk.base.errors import parsing_response
 from esnode.views.text.cluster_text import Units, colored, plain
-from esnode.views.text.filter import find_column, parse_filter, parse_order
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.filter import find_column, parse_filter, parse_order
+from esnode.views.text.tables.table import TableStyle
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -23,7 +23,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED, fail, wants_color
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.model.documents.cluster import ClusterStatus
 from esnode.views.text.cluster_text import colored, plain
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 
 EVENTS_SHOWN = 8
 FOLLOW_SECONDS = 8.0

@@ -32,7 +32,7 @@ from esnode.jobs.model.ids import make_job_id
 from esnode.model.documents.cluster import ClusterWarning
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.sdk.jobs.jobs import JOB_SCHEMA, JOBS_SCHEMA, PATH
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 from esnode.views.text.text import table
 
 STEP_TIMEOUT_SECONDS = 120.0

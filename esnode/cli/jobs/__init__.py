@@ -5,8 +5,8 @@ import click
 from esnode.cli.shared.lazy import LazyCommands
 
 COMMANDS = {
-    "submit": "esnode.cli.jobs.submit:submit",
-    "lint": "esnode.cli.jobs.submit:lint",
+    "submit": "esnode.cli.jobs.submit.command:submit",
+    "lint": "esnode.cli.jobs.submit.command:lint",
     "list": "esnode.cli.listings:list_jobs",
     "status": "esnode.cli.jobs.views:show",
     "show": "esnode.cli.jobs.views:show",

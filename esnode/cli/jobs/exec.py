@@ -11,7 +11,7 @@ import click
 
 from cluster.base import system
 from esnode.base.clock import monotonic_seconds
-from esnode.cli.jobs.interactive import (
+from esnode.cli.jobs.submit.interactive import (
     FAILURES,
     STDIN,
     STDOUT,

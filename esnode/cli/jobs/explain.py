@@ -17,7 +17,7 @@ from esnode.base.text import duration
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.placement_table import places_table, term_name, term_value
 from esnode.cli.jobs.routing import locate_job, with_routing
-from esnode.cli.jobs.secrets import without_values
+from esnode.cli.jobs.submit.secrets import without_values
 from esnode.cli.shared.options import control_endpoint, exits_on_error
 from esnode.cli.shared.text import echo
 from esnode.model.documents.control import ControlDecision
@@ -36,10 +36,10 @@ from esnode.sdk.jobs.job_search import whereabouts
 from esnode.sdk.jobs.jobs import fetch_trace
 from esnode.views.text.decisions import verdict_line
 from esnode.views.text.gpu_names import named_gpus
-from esnode.views.text.job_causes import power_cap_line
-from esnode.views.text.jobs import job_state
+from esnode.views.text.jobs.causes import power_cap_line
+from esnode.views.text.jobs.table import job_state
+from esnode.views.text.jobs.training import figure
 from esnode.views.text.text import one_line, sanitize_document, table
-from esnode.views.text.training import figure
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

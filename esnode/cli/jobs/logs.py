@@ -21,7 +21,7 @@ from esnode.model.job_states import JobState, Phase
 from esnode.model.routes.jobs import JOB_LOGS
 from esnode.sdk.jobs.found_jobs import JobNode
 from esnode.sdk.jobs.jobs import fetch_job, fetch_trace, location_hint
-from esnode.views.text.jobs import format_state
+from esnode.views.text.jobs.table import format_state
 from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from cluster.base import system
 from esnode.base.inputs.errors import BadValue, shortened, shortened_list
 from esnode.base.text import duration, exact_duration
 from esnode.cli.jobs.routing import with_routing
-from esnode.cli.jobs.secrets import without_values
+from esnode.cli.jobs.submit.secrets import without_values
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session

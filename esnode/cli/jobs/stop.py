@@ -12,7 +12,7 @@ import click
 from esnode.base.inputs.errors import shortened_list
 from esnode.cli.jobs.many import Selector, all_or_none, cancel_many, state_option, with_selection
 from esnode.cli.jobs.routing import job_operator, with_routing
-from esnode.cli.jobs.secrets import without_values
+from esnode.cli.jobs.submit.secrets import without_values
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.interrupts import message_on_interrupt
@@ -21,7 +21,7 @@ from esnode.cli.shared.text import echo
 from esnode.jobs.model.name_patterns import is_pattern
 from esnode.model.documents.jobs import JobDocument
 from esnode.sdk.base.errors import EsnodeError, InvalidRequest
-from esnode.views.text.jobs import job_state
+from esnode.views.text.jobs.table import job_state
 from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Unpack, cast
 import click
 
 from esnode.cli.jobs.routing import job_operator, with_routing
-from esnode.cli.jobs.secrets import without_values
-from esnode.cli.jobs.submission import is_of_this_machine
-from esnode.cli.jobs.submit_options import SubmitOptions
+from esnode.cli.jobs.submit.secrets import without_values
+from esnode.cli.jobs.submit.submission import is_of_this_machine
+from esnode.cli.jobs.submit.submit_options import SubmitOptions
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.text import echo
@@ -110,7 +110,11 @@ def _changes(
     endpoint: "AgentEndpoint",
 ) -> dict[str, Any]:
     """Return the fields that the options change."""
-    from esnode.cli.jobs.options import apply_resources, named_variables, refuse_certain_failures
+    from esnode.cli.jobs.submit.options import (
+        apply_resources,
+        named_variables,
+        refuse_certain_failures,
+    )
     from esnode.jobs.model.batches import differences
     from esnode.jobs.model.spec_parser import document_of
     from esnode.jobs.model.variable_names import with_encoded_names
@@ -140,8 +144,8 @@ def _present_files(
     old: "JobSpec", document: "SpecDocument", endpoint: "AgentEndpoint"
 ) -> dict[str, str]:
     """Record the new command's files as a submission does, and return the variables for that."""
-    from esnode.cli.jobs.caller_process import add_caller_process
-    from esnode.cli.jobs.kept_projects import Draft, with_kept_projects
+    from esnode.cli.jobs.submit.caller_process import add_caller_process
+    from esnode.cli.jobs.submit.kept_projects import Draft, with_kept_projects
     from esnode.jobs.model.caller import COMMAND_VARIABLES, caller_process
     from esnode.jobs.model.project import project_of
     from esnode.jobs.model.spec_parser import SpecRefused, spec_of

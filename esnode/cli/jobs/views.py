@@ -21,7 +21,7 @@ from esnode.base.clock import unix_seconds
 from esnode.base.text import UNKNOWN, duration, number, percent_text, size
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.routing import locate_job, with_routing
-from esnode.cli.jobs.secrets import without_values
+from esnode.cli.jobs.submit.secrets import without_values
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo
 from esnode.jobs.model.caller import CALLER_VARIABLES
@@ -40,14 +40,14 @@ from esnode.model.job_states import LIVE_JOB_STATES, OPEN_PHASES, JobState, Phas
 from esnode.model.routes.migration import JOB_TRACE
 from esnode.sdk.jobs.job_search import check_not_held, held_job, whereabouts
 from esnode.sdk.jobs.jobs import LISTING_SECONDS, fetch_cluster_jobs, fetch_trace, trace_line
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units, cut
-from esnode.views.text.columns import Column
-from esnode.views.text.jobs import JOB_COLUMNS, format_state, job_reason, job_state
-from esnode.views.text.queue import queue_sentences, with_time_left
-from esnode.views.text.table import TableStyle, lay_out
+from esnode.views.text.jobs.queue import queue_sentences, with_time_left
+from esnode.views.text.jobs.table import JOB_COLUMNS, format_state, job_reason, job_state
+from esnode.views.text.jobs.training import progress_text, rate_text, training_columns
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import Column
+from esnode.views.text.tables.table import TableStyle, lay_out
 from esnode.views.text.text import one_line, table
-from esnode.views.text.training import progress_text, rate_text, training_columns
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -9,7 +9,7 @@ import click
 
 from esnode.base.text import counted
 from esnode.cli.jobs.routing import with_routing
-from esnode.cli.jobs.secrets import without_values
+from esnode.cli.jobs.submit.secrets import without_values
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.interrupts import message_on_interrupt
@@ -20,7 +20,7 @@ from esnode.model.job_states import JobState
 from esnode.sdk.jobs.jobs import WATCH_ELSEWHERE_SECONDS
 from esnode.sdk.jobs.wait_selection import select_for_wait
 from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
-from esnode.views.text.jobs import format_state, job_state
+from esnode.views.text.jobs.table import format_state, job_state
 from esnode.views.text.text import one_line
 
 

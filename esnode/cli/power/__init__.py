@@ -18,7 +18,7 @@ COMMANDS = {
     "margin": "esnode.cli.power.layout:margin",
     "cancel": "esnode.cli.power.layout:cancel",
     "reconcile": "esnode.cli.power.reconcile:reconcile",
-    "capacity": "esnode.cli.power.capacity:capacity",
+    "capacity": "esnode.cli.power.capacity.command:capacity",
     "explain": "esnode.cli.power.explain:explain",
     "meter": "esnode.cli.power.meter:meter",
     "gate": "esnode.cli.power.gate:gate",

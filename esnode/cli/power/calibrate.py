@@ -39,7 +39,7 @@ from esnode.cli.shared.options import (
 from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo, fitted
 from esnode.model.documents.calibration import CalibrationPlan, CalibrationResult, CalibrationRun
-from esnode.views.text.node_meter import describe_peak_gain, describe_timing
+from esnode.views.text.power.node_meter import describe_peak_gain, describe_timing
 from esnode.views.text.text import table
 
 if TYPE_CHECKING:

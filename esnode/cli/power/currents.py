@@ -5,8 +5,8 @@ from typing import Literal
 from esnode.model.documents.currents import MeterCurrentsStatus
 from esnode.model.documents.meters import MeterCircuit, MeterCircuits
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.currents import amperes_text, current_state, meter_notes, meter_title
-from esnode.views.text.table import TableStyle
+from esnode.views.text.power.currents import amperes_text, current_state, meter_notes, meter_title
+from esnode.views.text.tables.table import TableStyle
 from esnode.views.text.text import table
 
 _Place = Literal["pdu", "inlet"]

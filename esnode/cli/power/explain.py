@@ -17,9 +17,9 @@ from esnode.model.documents.cluster import ClusterStatus
 from esnode.model.documents.power import DomainStatus, NodePowerStatus
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.sdk.base.errors import parsing_response
-from esnode.views.text.budget_advice import peak_advice
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.watt_holders import watt_holders
+from esnode.views.text.power.budget_advice import peak_advice
+from esnode.views.text.power.watt_holders import watt_holders
 
 LINE_CHARACTERS = 100
 

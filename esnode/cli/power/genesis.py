@@ -65,7 +65,7 @@ def genesis(
     from esnode.cli.power.previews import preview_genesis
     from esnode.sdk.power.budgets import explaining_floors, plan_custom_budget
     from esnode.sdk.previews.slowdown import preview_budget_slowdown
-    from esnode.views.text.slowdown import slowdown_text
+    from esnode.views.text.power.slowdown import slowdown_text
 
     if sum((file is not None, wizard, propose)) != 1:
         fail("pass exactly one of --file FILE, --wizard, or --propose", code=EXIT_USAGE)

@@ -41,7 +41,7 @@ def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., Non
     ) -> None:
         from esnode.cli.power.previews import preview_change
         from esnode.sdk.previews.slowdown import preview_layout_slowdown
-        from esnode.views.text.slowdown import slowdown_text
+        from esnode.views.text.power.slowdown import slowdown_text
 
         seconds = seconds_of("--timeout", timeout)
         keys = {

@@ -207,7 +207,7 @@ def list_(ctx: click.Context, is_all: bool, as_json: bool) -> None:
     from esnode.cli.shared.options import query_endpoint
     from esnode.power.report.status_limits import OVER
     from esnode.sdk.curtailment.limit_status import fetch_limits
-    from esnode.views.text.limits import limit_table
+    from esnode.views.text.power.limits import limit_table
 
     document = fetch_limits(query_endpoint(ctx))
     all_limits = document["limits"]
@@ -252,7 +252,7 @@ def cancel(
     esnode power limit cancel --mine --yes
     """
     from esnode.power.report.status_limits import describe_limit
-    from esnode.views.text.limits import limit_table
+    from esnode.views.text.power.limits import limit_table
 
     if bool(ids) == mine:
         fail("give the IDs from `esnode power limit list`, or --mine", code=EXIT_USAGE)

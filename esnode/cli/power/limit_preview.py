@@ -24,7 +24,7 @@ from esnode.sdk.base.session import Session
 from esnode.sdk.curtailment.limit_warnings import limit_notes, total_watts
 from esnode.sdk.previews.other_bounds import read_other_bounds
 from esnode.sdk.previews.slowdown import preview_limit_slowdown
-from esnode.views.text.slowdown import limit_cells, other_bounds_lines
+from esnode.views.text.power.slowdown import limit_cells, other_bounds_lines
 from esnode.views.text.text import table
 
 

@@ -75,7 +75,7 @@ def report(
     from esnode.power.budgets.inventory import read_machines
     from esnode.power.report.status_limits import OVER
     from esnode.sdk.curtailment.limit_status import fetch_limits, find_limit
-    from esnode.views.text.limit_report import limit_page, render_limit_report
+    from esnode.views.text.power.limit_report import limit_page, render_limit_report
 
     endpoint = control_endpoint(ctx, socket_path)
     known = {entry["id"]: entry for entry in fetch_limits(endpoint)["limits"]}

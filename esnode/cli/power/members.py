@@ -66,7 +66,7 @@ def join(
     """
     from esnode.cli.power.previews import preview_change, preview_join
     from esnode.sdk.previews.slowdown import newcomer_warnings, preview_layout_slowdown
-    from esnode.views.text.slowdown import slowdown_text
+    from esnode.views.text.power.slowdown import slowdown_text
 
     floor_watts = watts_or_none("--floor", floor)
     seconds = seconds_of("--timeout", timeout)

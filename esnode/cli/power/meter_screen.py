@@ -15,7 +15,7 @@ from esnode.model.documents.meters import LocalMeter, MeterTotal, PueStatus, Sha
 from esnode.model.documents.other_rack import OtherRackPower
 from esnode.model.documents.power import NodePowerStatus
 from esnode.views.text.cluster_text import cell_text, long_watts
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 from esnode.views.text.text import table
 
 

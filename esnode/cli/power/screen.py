@@ -30,18 +30,23 @@ from esnode.model.domain_draw import METERED
 from esnode.model.feedback import differs_from_reading, draw_prefix
 from esnode.model.power_states import SLOTS_WITHOUT_NODE, NodePowerState, SlotState
 from esnode.power.report.verdict import unmet_faults
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units, cell_text, count, figure, long_watts, quantity
-from esnode.views.text.columns import ALWAYS, Column, watts_text
-from esnode.views.text.draw import domain_draw_text, headroom_text
-from esnode.views.text.freeze import freeze_line
-from esnode.views.text.limits import limit_facts
-from esnode.views.text.node_power import gate_text, limit_author, limit_fault, node_power_label
-from esnode.views.text.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
-from esnode.views.text.rows import RowT
-from esnode.views.text.table import TableStyle, lay_out, with_left_out
+from esnode.views.text.power.draw import domain_draw_text, headroom_text
+from esnode.views.text.power.freeze import freeze_line
+from esnode.views.text.power.limits import limit_facts
+from esnode.views.text.power.node_power import (
+    gate_text,
+    limit_author,
+    limit_fault,
+    node_power_label,
+)
+from esnode.views.text.power.states import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
+from esnode.views.text.power.verdict import coverage_lines, power_text, work_lines
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column, watts_text
+from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import at_width
-from esnode.views.text.verdict import coverage_lines, power_text, work_lines
 
 if TYPE_CHECKING:
     from esnode.model.documents.forecast import PredictedDomainStatus

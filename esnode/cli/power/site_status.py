@@ -31,8 +31,8 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     from esnode.client.routes import fetch
     from esnode.model.routes.cluster import CLUSTER_STATUS
     from esnode.views.text.folding import ROWS_MAX, summaries_note
-    from esnode.views.text.freeze import freeze_line
-    from esnode.views.text.site_tree import fold_tree, needs_attention, render_tree, site_rows
+    from esnode.views.text.power.freeze import freeze_line
+    from esnode.views.text.power.site_tree import fold_tree, needs_attention, render_tree, site_rows
 
     query = None if as_json else problems_query()
     cluster = fetch(query_endpoint(ctx), CLUSTER_STATUS, query=query)

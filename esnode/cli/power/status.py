@@ -32,7 +32,7 @@ from esnode.model.routes.power import RACK_POWER
 from esnode.power.report.verdict import domain_problem
 from esnode.sdk.base.errors import parsing_response
 from esnode.views.text.cluster_text import Units, colored, plain
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

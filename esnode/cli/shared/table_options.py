@@ -8,7 +8,7 @@ import click
 
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.views.text.cluster_text import Units
-from esnode.views.text.filter import BadExpression
+from esnode.views.text.tables.filter import BadExpression
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 

@@ -13,9 +13,9 @@ from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.codec import HistoryLine, describe_event
 from esnode.drivers.simulated.machine import EVENT_NAMES, Machine
 from esnode.drivers.simulated.truth import GpuTruth, truth_at
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS
-from esnode.views.text.table import TableStyle, lay_out, with_left_out
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS
+from esnode.views.text.tables.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import at_width, table
 
 SHOW_SCHEMA = "esnode.simulated.show/1"

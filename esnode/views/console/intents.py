@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Generic, NamedTuple
 
-from esnode.views.text.rows import RowT_contra
+from esnode.views.text.tables.rows import RowT_contra
 
 
 class Subject(NamedTuple):

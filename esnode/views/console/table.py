@@ -15,10 +15,16 @@ from esnode.views.console.intents import RowKey
 from esnode.views.console.panels import Panel, PanelState, paragraph
 from esnode.views.console.theme import Line, fit, span
 from esnode.views.text.cluster_text import Units
-from esnode.views.text.columns import Column
-from esnode.views.text.filter import BadExpression, Condition, SortOrder, parse_filter, sort_rows
-from esnode.views.text.rows import RowT
-from esnode.views.text.table import fit_columns
+from esnode.views.text.tables.columns import Column
+from esnode.views.text.tables.filter import (
+    BadExpression,
+    Condition,
+    SortOrder,
+    parse_filter,
+    sort_rows,
+)
+from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.table import fit_columns
 from esnode.views.text.text import COLUMN_GAP
 
 T = TypeVar("T")

@@ -11,8 +11,8 @@ from typing import Any
 from cluster.base.structs import replace
 from esnode.base.text import UNKNOWN, duration, number
 from esnode.model.documents.policies import EfficiencyFigure
-from esnode.views.text import fields
-from esnode.views.text.columns import Column
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import Column
 
 
 def figure_text(figure: EfficiencyFigure | None, unit: str, digits: int, scale: float = 1.0) -> str:

@@ -6,10 +6,10 @@ from cluster.base.structs import replace
 from esnode.base.text import room_size, short_duration
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.job_states import GPU_STATES_IN_USE
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units, cell_text
-from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.free_gpus import ignored_text, state_word
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 
 def _state_text(gpu: GpuRow, units: Units) -> str:

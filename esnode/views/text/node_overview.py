@@ -3,8 +3,8 @@
 from typing import NamedTuple
 
 from esnode.model.documents.overview import OverviewKey
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS, Column, Row
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column, Row
 
 REFRESH_SECONDS = 3.0
 

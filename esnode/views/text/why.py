@@ -15,10 +15,9 @@ from esnode.sdk.why.answer import Answer
 from esnode.views.text.decisions import evidence_text, format_entry, verdict_line
 from esnode.views.text.gpu_names import named_gpus
 from esnode.views.text.incidents import format_incident
-from esnode.views.text.job_causes import power_cap_line, unused_gpus_text
-from esnode.views.text.text import at_width, one_line
-from esnode.views.text.training import training_lines
-from esnode.views.text.why_job import (
+from esnode.views.text.jobs.causes import power_cap_line, unused_gpus_text
+from esnode.views.text.jobs.training import training_lines
+from esnode.views.text.jobs.why import (
     job_line,
     latency_line,
     run_line,
@@ -26,6 +25,7 @@ from esnode.views.text.why_job import (
     speed_line,
     waiting_lines,
 )
+from esnode.views.text.text import at_width, one_line
 
 _LIMIT_FIRST = "Wait for the temporary limit to end; see `esnode power limit list`."
 """With `_FEED_FIRST` and `_THROTTLE_FIRST`, advice that replaces that about the budget."""

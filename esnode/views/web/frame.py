@@ -7,7 +7,7 @@ from esnode import __version__
 from esnode.base.clock import unix_seconds
 from esnode.base.text import duration
 from esnode.model.hidden_names import NOTICE_KEY
-from esnode.views.text.freeze import freeze_line
+from esnode.views.text.power.freeze import freeze_line
 from esnode.views.web.scene import Scene
 
 _LATE_SECONDS = 10.0

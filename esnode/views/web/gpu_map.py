@@ -16,8 +16,8 @@ from esnode.model.domain_draw import used_ratio
 from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, GpuUse
 from esnode.model.routes.jobs import CLUSTER_GPUS
 from esnode.views.text.cluster_text import find, long_watts
-from esnode.views.text.columns import Row
 from esnode.views.text.free_gpus import hot_gpus, ignored_text, state_word
+from esnode.views.text.tables.columns import Row
 from esnode.views.web.address import link
 from esnode.views.web.scene import Scene
 

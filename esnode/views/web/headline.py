@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 from esnode.model.documents.cluster import DomainSummary
 from esnode.model.documents.verdict import RackVerdict
 from esnode.views.text.cluster_text import long_watts
-from esnode.views.text.power_cause import absence_remedy, down_text
-from esnode.views.text.verdict import (
+from esnode.views.text.power.cause import absence_remedy, down_text
+from esnode.views.text.power.verdict import (
     capping_text,
     is_slowest_throttled,
     protection_counts,

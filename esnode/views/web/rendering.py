@@ -21,16 +21,16 @@ from esnode.base.text import (
 from esnode.model.documents.cluster import ClusterSummary
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.domain_draw import used_ratio
-from esnode.views.text import fields
-from esnode.views.text import verdict as _verdict
 from esnode.views.text.cluster_text import long_watts, partial_count, quantity
-from esnode.views.text.currents import amperes_text
-from esnode.views.text.draw import of_bound_text
 from esnode.views.text.free_gpus import counts_text, health_text, ignored_text, state_word
-from esnode.views.text.jobs import has_ended, is_waiting, job_state, job_title
-from esnode.views.text.power import usable_prefix
-from esnode.views.text.queue import start_unix_seconds
+from esnode.views.text.jobs.queue import start_unix_seconds
+from esnode.views.text.jobs.table import has_ended, is_waiting, job_state, job_title
+from esnode.views.text.power import verdict as _verdict
+from esnode.views.text.power.currents import amperes_text
+from esnode.views.text.power.draw import of_bound_text
+from esnode.views.text.power.states import usable_prefix
 from esnode.views.text.sentences import sentence
+from esnode.views.text.tables import fields
 from esnode.views.text.text import one_line
 from esnode.views.text.usage import amount_text, unused_hours_text
 from esnode.views.web import job_text

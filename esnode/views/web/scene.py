@@ -26,7 +26,7 @@ from esnode.model.routes.route import Route
 from esnode.power.wiring.ids import is_circuit_domain
 from esnode.sdk.alerts import domain_racks
 from esnode.views.text.gpus import missing_gpus
-from esnode.views.text.jobs import missing_jobs
+from esnode.views.text.jobs.table import missing_jobs
 from esnode.views.web.address import CHART_SECONDS, USAGE_SECONDS, Address, link
 from esnode.views.web.documents import Answer, PublicDocuments
 from esnode.views.web.local_time import LocalClock

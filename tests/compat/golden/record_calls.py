@@ -15,12 +15,12 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import msgspec
+from esnode.agent.api.minute_history import Options
 
 from cluster.base.codec import encode_document
 from cluster.migration import messages as migration
 from cluster.migration.ownership import OwnershipToken
 from esnode.agent.alerts.sender import SenderState
-from esnode.agent.api.minute_history import Options
 from esnode.control.schedulers.rack import NodeReport
 from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import ClusterService

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.agent.api.history import QUERIES_MAX
+from esnode.agent.api.routes.history import QUERIES_MAX
 from esnode.base.clock import unix_seconds
 from esnode.insights.history.store import MIB, HistoryStore
 from tests.support.harness.agent.agents import needs_root, private_mounts, running_agent, wait_until

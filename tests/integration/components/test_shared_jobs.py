@@ -22,7 +22,7 @@ from esnode.model.job_states import Phase
 from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.harness.control.cooling_bench import MOVABLE, OWNER, CoolingBench
 from tests.support.harness.views.web_pages import visible_text
-from tests.unit.esnode.agent.api.test_view import pages_of
+from tests.unit.esnode.agent.api.routes.test_view import pages_of
 from tests.unit.esnode.views.web.test_job_story import serving
 
 GB = 10**9

@@ -9,7 +9,7 @@ from cluster.base.members import MemberState
 from esnode.federation.status.document import ReportedNodeState
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.harness.views.web_pages import figures, visible_text
-from tests.unit.esnode.agent.api.test_view import LISTS, QUERIES, documents, pages_of
+from tests.unit.esnode.agent.api.routes.test_view import LISTS, QUERIES, documents, pages_of
 
 NODE_COUNT = 80
 FAILED = 75

@@ -30,7 +30,7 @@ from esnode.telemetry.collectors import gpu_detail
 from esnode.telemetry.registry import make_plan
 from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.telemetry.worker import InlineWorkerPool
-from esnode.views.text.slowdown import slowdown_text
+from esnode.views.text.power.slowdown import slowdown_text
 from tests.support.builders.job_records import NOW, OTHER, SPEC, submitted
 from tests.support.harness.agent.ticked_agent import TickedAgent
 

@@ -21,7 +21,7 @@ from esnode.sdk.power.budget_set import BudgetSetPlan
 from esnode.sdk.power.budgets import BudgetChangePlan, FirstBudgetPlan
 from esnode.sdk.power.domain_growth import DomainGrowthPlan
 from esnode.sdk.previews.slowdown import preview_budget_slowdown, preview_fallback_slowdown
-from esnode.views.text.slowdown import fallback_slowdown_text, slowdown_text
+from esnode.views.text.power.slowdown import fallback_slowdown_text, slowdown_text
 
 
 def show_rating(session: Session, rated: RatedRequest, *, is_wide: bool, is_stderr: bool) -> None:

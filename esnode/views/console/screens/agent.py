@@ -9,8 +9,8 @@ from esnode.views.console.screens.draw import with_current_draw
 from esnode.views.console.store import CLUSTER, STATUS, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import level_of, marked
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS, Column
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 _ERRORS: tuple[Column[CollectorErrorRow], ...] = (
     fields.age("AGE", lambda row: row["unix_ms"] and row["unix_ms"] / 1000),

@@ -12,11 +12,11 @@ from esnode.views.console.screens.common import few, with_gpu_indices
 from esnode.views.console.store import EVENTS, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import GREEN, LEVELS, level_of
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.events import cause_text
 from esnode.views.text.no_gpus import no_gpus_text
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 
 def _next_step(incident: IncidentRow) -> str:

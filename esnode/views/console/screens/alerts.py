@@ -8,10 +8,10 @@ from esnode.views.console.screens.cluster import open_node
 from esnode.views.console.screens.common import few
 from esnode.views.console.store import CLUSTER, STATUS, View
 from esnode.views.console.table import Table
-from esnode.views.text import fields
 from esnode.views.text.alert_advice import full_advice
 from esnode.views.text.alerts import alert_place, alert_text
-from esnode.views.text.columns import ALWAYS
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS
 
 _NAMES_MAX = 3
 _COLUMNS = (

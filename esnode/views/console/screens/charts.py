@@ -20,8 +20,8 @@ from esnode.views.console.screens.common import draw_of, overloaded_racks, watts
 from esnode.views.console.store import CLUSTER, STATUS, Query, Store, View
 from esnode.views.console.theme import GREEN, SERIES
 from esnode.views.text.cluster_text import STALE_AFTER_SECONDS, figure, find, long_watts
-from esnode.views.text.columns import Row
-from esnode.views.text.fields import byte_rate
+from esnode.views.text.tables.columns import Row
+from esnode.views.text.tables.fields import byte_rate
 
 HOUR = 3600
 DAY = 86400

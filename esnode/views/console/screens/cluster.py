@@ -19,11 +19,11 @@ from esnode.views.console.screens.common import (
 from esnode.views.console.store import STATUS, Unavailable, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import GREEN, MARKS, RED, level_of, marked
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import count, long_watts, quantity
-from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.views.text.folding import ROWS_MAX, folded_warnings
 from esnode.views.text.free_gpus import counts_text
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 
 _WARNINGS = (fields.text("SUBJECT", "subject"), fields.prose("WARNING", "text"))
 _BAR = "■ DRAW □ CAP"

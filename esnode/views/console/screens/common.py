@@ -12,8 +12,8 @@ from esnode.views.console.graphics import Graphic, gauge
 from esnode.views.console.store import Store
 from esnode.views.console.theme import MUTED, Line, level_of, marked, span
 from esnode.views.text.cluster_text import cell_text, figure, find
-from esnode.views.text.columns import Row
 from esnode.views.text.gpu_names import named_gpus
+from esnode.views.text.tables.columns import Row
 
 Notes = list[tuple[str, str]]
 """The messages below a table, as (text, level) pairs."""

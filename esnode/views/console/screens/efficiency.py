@@ -15,9 +15,9 @@ from esnode.views.console.screens.draw import with_current_draw
 from esnode.views.console.store import EFFICIENCY, POLICY, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import level_of
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS
 from esnode.views.text.efficiency import WORKLOAD_COLUMNS, energy_text
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS
 
 _WORKLOADS = (
     fields.text("WORKLOAD", "name", keeps=ALWAYS),

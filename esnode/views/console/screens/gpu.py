@@ -16,11 +16,11 @@ from esnode.views.console.screens.draw import with_current_draw
 from esnode.views.console.store import JOBS, POWER, SCHEDULER, STATUS, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import marked, span
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import cell_text, count, find
-from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.no_gpus import no_gpus_text
-from esnode.views.text.node_power import node_power_label
+from esnode.views.text.power.node_power import node_power_label
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

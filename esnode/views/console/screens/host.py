@@ -13,10 +13,10 @@ from esnode.views.console.screens import charts, gpu
 from esnode.views.console.screens.common import degradation, health, usage
 from esnode.views.console.store import View
 from esnode.views.console.table import Table
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import cell_text
-from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.no_gpus import no_gpus_text
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 SPIKE_RATIO = 1.2
 """Without a power envelope, a spike exceeds the day's mean draw by this factor."""

@@ -31,11 +31,10 @@ from esnode.views.console.store import (
 )
 from esnode.views.console.table import Table
 from esnode.views.console.theme import level_of
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import Units, find
-from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.gpu_names import named_gpus
-from esnode.views.text.jobs import (
+from esnode.views.text.jobs.queue import fold_sweeps, queue_columns, time_left_columns
+from esnode.views.text.jobs.table import (
     SHORT,
     cluster_job_columns,
     job_reason,
@@ -43,7 +42,8 @@ from esnode.views.text.jobs import (
     missing_jobs,
     speed_notes,
 )
-from esnode.views.text.queue import fold_sweeps, queue_columns, time_left_columns
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 MIGRATION_NODES_MAX = 16
 """Each node knows only its outbound migrations, so each costs a request."""

@@ -11,9 +11,9 @@ from esnode.views.console.screens.common import degradation, few, with_gpu_indic
 from esnode.views.console.store import CONTROL, JOBS, SETTINGS, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import marked
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.no_gpus import no_gpus_text, why_gpus_are_unknown
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 _DEVICES: tuple[Column[GpuStatus], ...] = (
     gpu.INDEX,

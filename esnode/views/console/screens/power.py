@@ -33,19 +33,19 @@ from esnode.views.console.screens.site import site_tables
 from esnode.views.console.store import CLUSTER, CLUSTER_GPUS, POWER, STATUS, Document, Query, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import Line, marked, span
-from esnode.views.text import fields
 from esnode.views.text.cluster_text import find, quantity
-from esnode.views.text.columns import ALWAYS, Column, Row
-from esnode.views.text.limits import limit_facts
-from esnode.views.text.node_power import limit_author, limit_fault
-from esnode.views.text.power import (
+from esnode.views.text.power.limits import limit_facts
+from esnode.views.text.power.node_power import limit_author, limit_fault
+from esnode.views.text.power.states import (
     GRADE_WORDS,
     STATE_WORDS,
     headroom_parts,
     state_of_slot,
     usable_prefix,
 )
-from esnode.views.text.verdict import power_text, protection_level, work_lines
+from esnode.views.text.power.verdict import power_text, protection_level, work_lines
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column, Row
 
 _ROW_LEVELS = STATE_WORDS | {"observing": "info"}
 """A rack that only partly observes has a mark on its own row."""

@@ -7,8 +7,8 @@ from esnode.views.console.intents import RowKey, SetSwitches
 from esnode.views.console.panels import Message, Page
 from esnode.views.console.store import SETTINGS, View
 from esnode.views.console.table import Table
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS, Column
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 _HOST = tuple(key for key in SETS["host"] if key != "enable_work")
 PROFILES = (

@@ -7,9 +7,14 @@ from esnode.views.console.graphics import Graphic, bar
 from esnode.views.console.store import View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import GREEN, RED
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS, Row
-from esnode.views.text.site_tree import indented_name, needs_attention, notes_of, overview_rows
+from esnode.views.text.power.site_tree import (
+    indented_name,
+    needs_attention,
+    notes_of,
+    overview_rows,
+)
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Row
 
 COLUMNS = (
     replace(fields.text("DOMAIN", "name", keeps=ALWAYS), write=lambda row, _: row["name"]),

@@ -9,11 +9,11 @@ from esnode.views.console.screens.common import few
 from esnode.views.console.store import Query, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import level_of
-from esnode.views.text import fields
-from esnode.views.text.columns import ALWAYS, Column
 from esnode.views.text.event_filter import MigrationFolder
 from esnode.views.text.events import what_and_why
 from esnode.views.text.gpu_names import named_gpus
+from esnode.views.text.tables import fields
+from esnode.views.text.tables.columns import ALWAYS, Column
 
 TIMELINE = Query.of(cluster_routes.TIMELINE, query={"limit": 500}, seconds=5)
 OWN_EVENTS = Query.of(cluster_routes.CLUSTER_EVENTS)

@@ -10,7 +10,7 @@ from typing import Any
 from esnode.model.documents.cluster import DomainSummary, RackStatus
 from esnode.model.domain_draw import used_ratio
 from esnode.power.wiring.ids import is_circuit_domain
-from esnode.views.text.verdict import LEVELS, protection_level
+from esnode.views.text.power.verdict import LEVELS, protection_level
 from esnode.views.web.gpu_map import gpu_map
 from esnode.views.web.headline import Headline, rack_headline, work_of
 from esnode.views.web.job_text import by_attention

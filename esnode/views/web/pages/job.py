@@ -17,8 +17,8 @@ from esnode.model.job_states import LIVE_JOB_STATES
 from esnode.model.routes.cluster import TIMELINE
 from esnode.model.routes.control import REPORT
 from esnode.model.uncoded_text import job_step
-from esnode.views.text.jobs import job_title
-from esnode.views.text.training import progress_text, rate_text
+from esnode.views.text.jobs.table import job_title
+from esnode.views.text.jobs.training import progress_text, rate_text
 from esnode.views.text.usage import figure_cells
 from esnode.views.web.charts import Line, time_chart
 from esnode.views.web.gpu_charts import gpu_charts, read_node_history

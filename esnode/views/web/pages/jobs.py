@@ -6,8 +6,8 @@ from typing import Any
 
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.hidden_names import HIDDEN, NOTICE_KEY
-from esnode.views.text.jobs import has_ended, is_waiting
-from esnode.views.text.queue import fold_sweeps
+from esnode.views.text.jobs.queue import fold_sweeps
+from esnode.views.text.jobs.table import has_ended, is_waiting
 from esnode.views.web.job_text import by_attention, has_failed
 from esnode.views.web.scene import Scene
 from esnode.views.web.trends import Trends

@@ -12,8 +12,8 @@ from esnode.insights.history.minutes import series
 from esnode.model.documents.cluster import MemberStatus
 from esnode.power.forecast import record
 from esnode.views.text.cluster_text import find, long_watts
-from esnode.views.text.columns import is_silent_row
-from esnode.views.text.queue import fold_sweeps
+from esnode.views.text.jobs.queue import fold_sweeps
+from esnode.views.text.tables.columns import is_silent_row
 from esnode.views.web.charts import Chart, Line, draw_lines, time_chart
 from esnode.views.web.gpu_charts import gpu_charts, history_of, read_node_history
 from esnode.views.web.job_text import by_attention

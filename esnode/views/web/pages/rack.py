@@ -21,9 +21,9 @@ from esnode.model.routes.node import DEMAND, MINUTE_HISTORY
 from esnode.model.routes.power import RACK_HISTORY
 from esnode.power.forecast import record
 from esnode.views.text.cluster_text import long_watts
-from esnode.views.text.currents import current_state, meter_notes, meter_title
-from esnode.views.text.limits import limit_facts
-from esnode.views.text.power import STATE_WORDS, headroom_parts, state_of_slot
+from esnode.views.text.power.currents import current_state, meter_notes, meter_title
+from esnode.views.text.power.limits import limit_facts
+from esnode.views.text.power.states import STATE_WORDS, headroom_parts, state_of_slot
 from esnode.views.web.charts import Chart, Line, draw_lines, time_chart
 from esnode.views.web.gpu_map import gpu_map
 from esnode.views.web.headline import rack_headline, work_of

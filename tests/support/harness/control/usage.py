@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from cluster.base.ids import NodeId
-from esnode.agent.api.report import ReportApi
+from esnode.agent.api.routes.report import ReportApi
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.insights.accounting.collector import USAGE, collect_report
 from esnode.insights.accounting.meter import MeterContext

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from esnode.agent.api.routes.web_view import WebView
 from esnode.agent.api.web import Request, Response
-from esnode.agent.api.web_view import WebView
 from tests.support.harness.agent.agents import ask
 
 PREFIX = "/lab/esnode"

@@ -12,7 +12,7 @@ from esnode.cli import cli
 from esnode.jobs.cluster.queue.cluster_scheduler import describe_full_nodes, summarize_refusals
 from esnode.jobs.placement.rules.filters import GpuRefusal, too_few
 from esnode.jobs.placement.rules.request import ResourceRequest
-from esnode.views.text.budget_advice import budget_advice
+from esnode.views.text.power.budget_advice import budget_advice
 from tests.support.builders.power_documents import slot_document
 
 HEADROOM = dict.fromkeys(

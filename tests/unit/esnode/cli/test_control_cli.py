@@ -14,8 +14,8 @@ import pytest
 import trio
 from click.testing import CliRunner, Result
 
-from esnode.agent.api.guardrails import PATH, add_guardrail_controls, add_guardrail_views
 from esnode.agent.api.request_body import BadRequest
+from esnode.agent.api.routes.guardrails import PATH, add_guardrail_controls, add_guardrail_views
 from esnode.agent.api.web import App, Response
 from esnode.cli import cli
 from esnode.cli.control import status_lines

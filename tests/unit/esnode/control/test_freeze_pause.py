@@ -9,7 +9,7 @@ from esnode.cli.control import status_lines
 from esnode.control.guardrails.rules import EVERYTHING, Guardrails, Pause
 from esnode.control.guardrails.types import FEATURES, OVERDRAW, Execute, Mode
 from esnode.control.status import describe_control
-from esnode.views.text.freeze import freeze_line
+from esnode.views.text.power.freeze import freeze_line
 from tests.support.builders.action_cases import proposal
 
 PAUSE = Pause(reason="the rack is frozen (test)", by="ada", at_unix_seconds=0.0)

@@ -12,7 +12,7 @@ import pytest
 from cluster.base.structs import replace
 from cluster.migration.policy import NodeConditions
 from cluster.status.conditions import Condition
-from esnode.agent.api.events import why_unusable
+from esnode.agent.api.routes.events import why_unusable
 from esnode.agent.assembly.migration import excluded_gpus
 from esnode.cli.status import problem_lines
 from esnode.control.conditions import ConditionMonitor

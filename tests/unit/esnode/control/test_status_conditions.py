@@ -15,7 +15,7 @@ from esnode.control.status_conditions import controller_conditions, gpu_conditio
 from esnode.federation.status.document import ReportedNodeState
 from esnode.model.readings.snapshot import RatesState
 from esnode.telemetry.degradation import Thresholds, diagnose
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 from tests.support.builders.cluster_known import R02, STATE, codes, describe_cluster, known, member
 from tests.support.builders.gpu_machines import gpu, machine
 

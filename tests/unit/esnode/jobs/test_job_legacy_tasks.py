@@ -4,7 +4,7 @@ job name and ID.
 
 import pytest
 
-from esnode.agent.api.jobs import job_id_of_key
+from esnode.agent.api.routes.jobs import job_id_of_key
 from esnode.jobs.legacy_tasks import job_spec_of, read_task
 from esnode.jobs.model.ids import is_job_id
 

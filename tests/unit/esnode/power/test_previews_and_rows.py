@@ -7,7 +7,7 @@ assumes.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.power.capacity_verdict import NAMES, growth, recommendation
+from esnode.cli.power.capacity.verdict import NAMES, growth, recommendation
 from esnode.jobs.placement.rules.job_curve import job_curve
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.forecast.domain_part import Setting, rack_part
@@ -25,7 +25,7 @@ from esnode.sdk.forecast.demand import (
 from esnode.sdk.forecast.predictions import describe_effect
 from esnode.sdk.previews.advice import breaker_note, compute_bound_note, site_limit_warnings
 from esnode.sdk.previews.effects import Load, load_effect
-from esnode.views.text.slowdown import effect_cells
+from esnode.views.text.power.slowdown import effect_cells
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 

@@ -5,7 +5,7 @@ support it.
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.power.capacity_screen import render_capacity
+from esnode.cli.power.capacity.screen import render_capacity
 from esnode.power.forecast.calibration import OtherDraw, other_draw
 from esnode.power.forecast.domain_part import Setting
 from esnode.power.forecast.model import MeterLine

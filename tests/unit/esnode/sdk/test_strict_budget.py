@@ -6,7 +6,7 @@ It also names the two ways to regain speed, a calibration and a peak, and when e
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.power.capacity_screen import render_capacity, render_summary
+from esnode.cli.power.capacity.screen import render_capacity, render_summary
 from esnode.power.forecast.calibration import OtherDraw
 from esnode.power.forecast.demand import fit_settled_meter
 from esnode.power.forecast.domain_part import Setting

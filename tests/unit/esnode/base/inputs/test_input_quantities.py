@@ -15,7 +15,7 @@ from esnode.config import ConfigError, load
 from esnode.config.values import format_duration
 from esnode.jobs.model.spec_parser import SpecRefused, read_spec
 from esnode.power.budgets.quantities import BadQuantity, read_watts
-from esnode.views.text import measures
+from esnode.views.text.tables import measures
 from tests.architecture.source_files import ROOT
 from tests.support.examples import examples
 

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from esnode.cli.cluster.health import exit_code, parse_conditions
-from esnode.views.text.columns import NODE_COLUMNS
-from esnode.views.text.filter import BadExpression, parse_filter, parse_order, sort_rows
+from esnode.views.text.tables.columns import NODE_COLUMNS
+from esnode.views.text.tables.filter import BadExpression, parse_filter, parse_order, sort_rows
 from tests.support.builders.cluster_documents import (
     counts,
     node,

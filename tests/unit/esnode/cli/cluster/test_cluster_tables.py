@@ -18,9 +18,9 @@ from esnode.views.text.cluster_text import (
     quantity,
     watts,
 )
-from esnode.views.text.columns import NODE_COLUMNS, RACK_COLUMNS
-from esnode.views.text.filter import parse_filter
-from esnode.views.text.table import TableStyle, lay_out
+from esnode.views.text.tables.columns import NODE_COLUMNS, RACK_COLUMNS
+from esnode.views.text.tables.filter import parse_filter
+from esnode.views.text.tables.table import TableStyle, lay_out
 from tests.support.builders.cluster_documents import (
     UNKNOWN,
     node,

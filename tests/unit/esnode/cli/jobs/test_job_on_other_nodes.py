@@ -12,11 +12,12 @@ from click.testing import CliRunner, Result
 
 from cluster.migration.source import RESERVE_SECONDS
 from esnode import client
-from esnode.agent.api.jobs import REFUSED
+from esnode.agent.api.routes.jobs import REFUSED
 from esnode.base.clock import unix_seconds
 from esnode.cli import cli, listings
-from esnode.cli.jobs import migrate, submit
+from esnode.cli.jobs import migrate
 from esnode.cli.jobs import wait as _wait
+from esnode.cli.jobs.submit import command as submit
 from esnode.client import AgentEndpoint
 from esnode.federation.cluster_peers import RPC_TIMEOUT_SECONDS
 from esnode.jobs.model import ids

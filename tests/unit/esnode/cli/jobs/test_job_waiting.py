@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from esnode.cli.jobs import submit
+from esnode.cli.jobs.submit import command as submit
 from esnode.client import AgentEndpoint, AgentUnreachable, socket_endpoint
 from esnode.sdk.base.session import Session
 

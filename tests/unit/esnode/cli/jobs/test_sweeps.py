@@ -1,6 +1,6 @@
 """In job lists, the waiting or ended jobs of one parameter sweep share one row."""
 
-from esnode.views.text.queue import fold_sweeps
+from esnode.views.text.jobs.queue import fold_sweeps
 
 
 def test_only_one_users_jobs_of_one_name_and_state_are_folded():

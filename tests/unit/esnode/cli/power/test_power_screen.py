@@ -16,7 +16,7 @@ from esnode.power.budgets.gate_check import evaluate_gate
 from esnode.power.budgets.genesis_file import RackSpec, SlotSpec
 from esnode.power.mode import NOT_SET
 from esnode.sdk.base.context import PowerContext
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 from tests.support.builders.power_documents import (
     domain_document,
     founded,

@@ -2,7 +2,7 @@
 report.
 """
 
-from esnode.views.text.verdict import coverage_lines
+from esnode.views.text.power.verdict import coverage_lines
 
 
 def test_enforced_budget_states_its_assumption_about_a_silent_node():

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from esnode.agent.api.jobs import describe_power_cap
+from esnode.agent.api.routes.jobs import describe_power_cap
 from esnode.control.policy.job_limit_plan import has_left, plan_limits
 from esnode.control.schedulers.jobs import JobTable
 from esnode.control.schedulers.slurm.comments import parse_options, parse_power_option

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.files import node_folder
-from esnode.agent.api.report import ReportApi
+from esnode.agent.api.routes.report import ReportApi
 from esnode.agent.api.web import Request
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import UNAVAILABLE

@@ -15,8 +15,8 @@ from esnode.insights.accounting.store import FILE_NAME, UsageStore
 from esnode.insights.accounting.usage import FIELDS, Bucket, Consumer, Usage, UsageQuery
 from esnode.model.readings.app import LatencyTotal
 from esnode.model.readings.snapshot import AppState
+from esnode.views.text.jobs.why import latency_line
 from esnode.views.text.usage import usage_table
-from esnode.views.text.why_job import latency_line
 from tests.support.builders.scraped_servers import scraped
 from tests.support.builders.server_metrics import SGLANG_RECORDED, VLLM_RECORDED
 from tests.support.harness.control.usage import HOUR, START, UsageNode, slurm

@@ -10,7 +10,7 @@ import trio
 from click.testing import CliRunner
 
 from cluster.base.errors import PeerFault
-from esnode.agent.api.report import ReportApi
+from esnode.agent.api.routes.report import ReportApi
 from esnode.cli import cli
 from esnode.insights.accounting import collector
 from esnode.insights.accounting.collector import USAGE, ReportTooLarge, collect_report

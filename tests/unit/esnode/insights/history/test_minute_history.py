@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from esnode.agent.api.minute_history import MinuteHistoryApi, Options
+from esnode.agent.api.routes.minute_history import MinuteHistoryApi, Options
 from esnode.config import Config
 from esnode.insights.history.minutes import highest, series
 from esnode.insights.history.minutes.recorder import DomainReading, MinuteRecorder

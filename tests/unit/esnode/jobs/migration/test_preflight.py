@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
 from esnode.base.inputs.errors import BadValue
-from esnode.cli.jobs.options import apply_options
+from esnode.cli.jobs.submit.options import apply_options
 from esnode.federation.peers import PeerRequestFailed
 from esnode.jobs.migration import preflight, storage_probe
 from esnode.jobs.migration.outbound import NoCheckpoint

@@ -16,7 +16,7 @@ from esnode.jobs.model.state import JobTable
 from esnode.jobs.process.adapters import AttemptStatus
 from esnode.jobs.process.runner import end_of
 from esnode.sdk.why.job_rows import needs_reason
-from esnode.views.text.why_job import job_line
+from esnode.views.text.jobs.why import job_line
 from tests.support.builders import job_records as records
 from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, SPEC

@@ -34,7 +34,7 @@ from esnode.jobs.placement.rules.queue_report import (
     WaitingJob,
 )
 from esnode.model.readings.gpu import GpuProcess
-from esnode.views.text.queue import queue_sentences
+from esnode.views.text.jobs.queue import queue_sentences
 from tests.support.builders.gpu_machines import gpu, machine
 from tests.support.builders.job_records import JOB, NOW, OTHER, SPEC, submitted
 

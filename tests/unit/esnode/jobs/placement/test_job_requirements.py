@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.jobs.options import apply_options
+from esnode.cli.jobs.submit.options import apply_options
 from esnode.jobs.cluster.queries.listing_wire import describe_listed, listed
 from esnode.jobs.document import JobView, summarize
 from esnode.jobs.migration.job_wire import decode_job, encode_job
@@ -19,7 +19,7 @@ from esnode.jobs.model.spec_parser import SpecRefused, document_of, read_spec, s
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.stored_spec import encode_stored_spec
 from esnode.jobs.placement.requirements import missing_files, missing_hardware
-from esnode.views.text.jobs import job_state
+from esnode.views.text.jobs.table import job_state
 from tests.support.builders import job_records as records
 from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, SPEC

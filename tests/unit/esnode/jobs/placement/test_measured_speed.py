@@ -29,7 +29,7 @@ from esnode.model.readings.app import AppReading, TokenCount
 from esnode.model.readings.gpu import GpuProcess
 from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.model.speed_curves import DEFAULT
-from esnode.views.text.jobs import speed_notes
+from esnode.views.text.jobs.table import speed_notes
 from tests.support.harness.training.paced_nodes import DRAW_WATTS, JOB, PacedNode, gpu_at
 
 

@@ -22,7 +22,7 @@ from esnode.power.measure.external_meters.current_reports import (
     encode_currents,
 )
 from esnode.power.measure.external_meters.rack_total import RackNode
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 from tests.support.builders.current_reports import meter_report
 from tests.unit.esnode.power.currents.test_mismatch import DELTA_60
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of

@@ -25,7 +25,7 @@ from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import divide_limit
 from esnode.power.node.held_back import recent_limit_source
 from esnode.power.report.status_limits import describe_limit
-from esnode.views.text.limit_report import limit_page, render_limit_report
+from esnode.views.text.power.limit_report import limit_page, render_limit_report
 from simulations.power.operator import SimulatedOperator
 from tests.support.harness.views.html_pages import read_page
 

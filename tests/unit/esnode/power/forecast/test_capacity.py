@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from cluster.base.structs import replace
 from cluster.power.ledger.commands import Slot
 from cluster.power.ledger.layout import Layout
-from esnode.cli.power.capacity_ranking import rank_racks, render_ranking
-from esnode.cli.power.capacity_screen import render_capacity
+from esnode.cli.power.capacity.ranking import rank_racks, render_ranking
+from esnode.cli.power.capacity.screen import render_capacity
 from esnode.model.readings.limits import LimitRange
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.forecast.demand import GpuSample, estimate_demand, fit_meter

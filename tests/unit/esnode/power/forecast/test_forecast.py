@@ -7,7 +7,7 @@ import pytest
 from cluster.base.structs import replace
 from cluster.power.ledger.commands import Slot
 from cluster.power.ledger.layout import Layout
-from esnode.cli.power.capacity_verdict import recommendation
+from esnode.cli.power.capacity.verdict import recommendation
 from esnode.power.forecast.demand import GpuSample
 from esnode.power.forecast.domain_part import Setting
 from esnode.power.forecast.forecast import forecast

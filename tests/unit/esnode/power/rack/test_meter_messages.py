@@ -11,7 +11,7 @@ from esnode.drivers.meters.base import connection_error
 from esnode.model.readings.snapshot import NodePower, PowerState, Snapshot
 from esnode.power.rack.meter_service import MeterService
 from esnode.power.rack.rack_state import RackStateCache
-from esnode.views.text.table import TableStyle
+from esnode.views.text.tables.table import TableStyle
 from tests.support.builders.meters import meter_status, table
 from tests.support.builders.power_documents import founded, power_document
 from tests.support.harness.third_party.meter_servers import poll_once

@@ -18,7 +18,7 @@ from esnode.power.measure.external_meters.poller import MeterPoller
 from esnode.power.rack.domain_draw import rack_reading
 from esnode.power.rack.rack_state import RackStateCache
 from esnode.sdk.forecast.capacity import part_of_domains
-from esnode.views.text.job_causes import power_cap_line
+from esnode.views.text.jobs.causes import power_cap_line
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)

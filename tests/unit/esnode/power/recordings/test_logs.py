@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from esnode.cli.power.capacity_screen import render_capacity
-from esnode.cli.power.capacity_verdict import short_record_warning
+from esnode.cli.power.capacity.screen import render_capacity
+from esnode.cli.power.capacity.verdict import short_record_warning
 from esnode.power.forecast.track import STEPS_MAX, Track
 from esnode.power.recordings import RecordingError
 from esnode.power.recordings.log_files import LogFile

@@ -4,7 +4,7 @@ budget.
 
 from esnode.power.mode import Budget, NodeFacts, governed_fault
 from esnode.power.report.cause import cause_in
-from esnode.views.text.power_cause import cause_text
+from esnode.views.text.power.cause import cause_text
 
 
 def domain_with(reason):

@@ -13,8 +13,8 @@ from esnode.power.budgets.explanation import explain
 from esnode.views.console.screens.common import node_draw
 from esnode.views.console.screens.draw import with_current_draw
 from esnode.views.console.screens.site import COLUMNS
-from esnode.views.text.site_tree import cells
-from esnode.views.text.table import TableStyle, lay_out
+from esnode.views.text.power.site_tree import cells
+from esnode.views.text.tables.table import TableStyle, lay_out
 from tests.support.builders.rack_documents import KNOWN, A, document, peer
 
 

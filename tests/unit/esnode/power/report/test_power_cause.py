@@ -9,7 +9,7 @@ from cluster.base.structs import replace
 from cluster.status.unmet import NodeChecks
 from cluster.status.work import NamedJob, WorkDigest
 from esnode.power.report.status import RowFact
-from esnode.views.text.verdict import work_lines
+from esnode.views.text.power.verdict import work_lines
 from esnode.views.web.headline import rack_headline, work_of
 from tests.support.builders.rack_documents import KNOWN, RACK, A, B, domain_id, peer, row_of
 

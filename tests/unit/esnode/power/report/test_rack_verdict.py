@@ -10,8 +10,8 @@ from cluster.status.work import NamedJob, WorkDigest
 from esnode.cli.cluster.screen import StatusOptions, render
 from esnode.federation.status.document import ReportedNodeState
 from esnode.power.report.rack_verdict import verdict_of_domain, work_of_nodes
-from esnode.views.text.table import TableStyle
-from esnode.views.text.verdict import power_text, verdict_lines, work_lines
+from esnode.views.text.power.verdict import power_text, verdict_lines, work_lines
+from esnode.views.text.tables.table import TableStyle
 from esnode.views.web.headline import rack_headline
 from tests.support.builders.cluster_known import (
     R02,

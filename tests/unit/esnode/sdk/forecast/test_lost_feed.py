@@ -5,7 +5,7 @@ It never suggests more than one feed could carry with all their limits at the lo
 
 import pytest
 
-from esnode.cli.power.capacity_screen import render_capacity
+from esnode.cli.power.capacity.screen import render_capacity
 from esnode.power.forecast.domain_part import NO_BURSTS, Setting
 from esnode.power.wiring.ratings import Rating
 from esnode.sdk.forecast.capacity_document import describe_capacity

@@ -11,7 +11,7 @@ from esnode.views.text.html_page import time_labels
 from esnode.views.web.charts import Line, drawn_points, time_chart
 from esnode.views.web.local_time import LocalClock
 from tests.support.harness.views.web_pages import Pages, figures, visible_text
-from tests.unit.esnode.agent.api.test_view import documents, pages_of
+from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
 STEP_SECONDS = 75
 RECORD = {"domain": "rack:r01", "bound": "budget", "at_ms": 0, "is_draw_complete": True}

@@ -4,7 +4,7 @@ import pytest
 
 from esnode.federation.status.domains import cluster_limit_watts
 from tests.support.harness.views.web_pages import figures, visible_text
-from tests.unit.esnode.agent.api.test_view import documents, pages_of
+from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
 
 def domain(domain_id, draw_watts, budget_watts, **more):

@@ -20,11 +20,11 @@ from esnode.model.readings.gpu_labels import with_gpu_named
 from esnode.model.readings.ignoring.entries import IgnoredConditions
 from esnode.sdk.alerts import make_alert
 from esnode.views.text.alerts import alert_text
-from esnode.views.text.verdict import slowdown_text
+from esnode.views.text.power.verdict import slowdown_text
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.builders.job_records import JOB, SPEC
 from tests.support.harness.views.web_pages import figures, visible_text
-from tests.unit.esnode.agent.api.test_view import documents, pages_of
+from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
 UUID = "GPU-0123abcd-0123-0123-0123-0123456789ab"
 

@@ -17,13 +17,13 @@ from esnode.jobs.model.records import Result, Resumed, Stopped
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.time_limits import time_limit_reason
 from esnode.model.routes.jobs import CLUSTER_JOBS
-from esnode.views.text.jobs import missing_jobs
-from esnode.views.text.queue import fold_sweeps
+from esnode.views.text.jobs.queue import fold_sweeps
+from esnode.views.text.jobs.table import missing_jobs
 from tests.support.builders import job_backups
 from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 from tests.support.harness.views.web_pages import figures, visible_text
-from tests.unit.esnode.agent.api.test_view import documents, pages_of
+from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
 
 def serving(job):

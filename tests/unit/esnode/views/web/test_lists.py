@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from esnode.base.clock import unix_seconds
 from esnode.views.web.local_time import LocalClock, zone_of_cookies
 from tests.support.harness.views.web_pages import figures, visible_text
-from tests.unit.esnode.agent.api.test_view import documents, pages_of
+from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
 NOON = 1_800_014_400  # 2027-01-15T12:00:00Z, a Friday
 

@@ -12,7 +12,7 @@ from esnode.views.text.alerts import alert_text
 from esnode.views.text.cluster_text import plain
 from esnode.views.web.local_time import LocalClock
 from tests.support.harness.views.web_pages import visible_text
-from tests.unit.esnode.agent.api.test_view import documents, pages_of
+from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
 NOON = 1_583_064_000  # 2020-03-01T12:00:00Z
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.jobs.options import apply_gpu_models
+from esnode.cli.jobs.submit.options import apply_gpu_models
 from esnode.jobs.cluster.queue.node_selection import rank
 from esnode.jobs.migration.machine_wire import decode_machine, encode_machine
 from esnode.jobs.model.job import Owner

@@ -14,7 +14,7 @@ from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstima
 from esnode.power.measure.node_estimate.history import DrawHistory
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.views.text.node_meter import describe_peak_gain, describe_timing
+from esnode.views.text.power.node_meter import describe_peak_gain, describe_timing
 
 RESERVE_WATTS = 2600
 IDLE, BUSY = 900, 5500

@@ -1,0 +1,168 @@
+"""Stores the project of the jobs that ``esnode job submit`` is about to submit."""
+
+import contextlib
+import os
+import re
+import socket
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from esnode.cli.jobs.submit.caller_directory import local_references
+from esnode.client import AgentEndpoint
+from esnode.jobs.model.caller import caller_process
+from esnode.jobs.model.predecessors import predecessors_of
+from esnode.jobs.model.project import Project
+from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.stored_scripts import checksum_of
+from esnode.jobs.model.submitted_files import with_project
+from esnode.jobs.process.runnable import FETCHING_PROGRAMS
+from esnode.jobs.project import rules
+from esnode.jobs.project.files import name_in
+from esnode.jobs.project.recording import Recording, record
+from esnode.jobs.project.selection import Selection, select_files
+
+_NO_FILES = Selection({}, os.curdir)
+_WORD = re.compile(r"[^\s;&|()]+")
+
+
+class CommandFiles(NamedTuple):
+    """What a command says about its files. All paths are absolute."""
+
+    scripts: Sequence[str] = ()
+    named: Sequence[str] = ()
+    """The scripts, and the other code and configuration that the command names."""
+    shell_code: str = ""
+
+
+class Draft(NamedTuple):
+    """A job whose project is yet to be stored."""
+
+    spec: JobSpec
+    files: CommandFiles | None
+    """None if the job keeps no files, and may run in any folder of its name."""
+
+
+def with_kept_projects(
+    drafts: Sequence[Draft], endpoint: AgentEndpoint
+) -> tuple[list[JobSpec], list[str]]:
+    """Store each project once. Return the specs, and the notes on what they do not keep."""
+    specs = [draft.spec for draft in drafts]
+    by_folder: dict[str, dict[int, CommandFiles]] = {}
+    for index, (spec, files) in enumerate(drafts):
+        if files is not None and (folder := _project_folder(spec, files)):
+            by_folder.setdefault(folder, {})[index] = files
+    notes = []
+    for folder, jobs in by_folder.items():
+        project = _StoredProject(folder, jobs.values(), origin_for(endpoint))
+        for index, files in jobs.items():
+            specs[index], note = project.add_to(specs[index], files)
+            notes.append(note)
+    return specs, list(dict.fromkeys(filter(None, notes)))
+
+
+def origin_for(endpoint: AgentEndpoint) -> str:
+    """Return the origin of the markers that are submitted to an agent of this machine."""
+    return checksum_of(os.fsencode(f"{socket.gethostname()} {endpoint.shown}"))
+
+
+def _project_folder(spec: JobSpec, files: CommandFiles) -> str:
+    """Return the folder whose files the job may need; empty if it needs none."""
+    if spec.workdir is None:
+        return os.path.dirname(files.scripts[0]) if files.scripts else ""
+    is_used = files.named or _names_own_folder(spec, files)
+    return spec.workdir if is_used and os.path.isdir(spec.workdir) else ""
+
+
+def _names_own_folder(spec: JobSpec, files: CommandFiles) -> bool:
+    """Whether the command names any file in the job's directory, by a relative path or not."""
+    if spec.workdir is None:
+        return False
+    inside = os.path.join(spec.workdir, "")
+    if any(path.startswith(inside) for path in files.named):
+        return True
+    try:
+        with contextlib.chdir(spec.workdir):
+            return bool(local_references(spec.command)) or any(
+                word.startswith(inside) and os.path.exists(word)
+                for argument in spec.command
+                for word in argument.split("=")
+            )
+    except OSError:
+        return False
+
+
+class _StoredProject:
+    """The files of one folder, for all jobs that run there."""
+
+    def __init__(self, folder: str, jobs: Iterable[CommandFiles], origin: str) -> None:
+        self._folder = folder
+        self._origin = origin
+        self._recordings: dict[bool, Recording | None] = {}
+        self._problem = ""
+        scripts: set[str] = set()
+        named: set[str] = set()
+        for files in jobs:
+            scripts.update(files.scripts)
+            named.update(files.named)
+        try:
+            self._selection = select_files(folder, scripts, named)
+        except OSError as error:
+            self._selection, self._problem = _NO_FILES, str(error.strerror)
+
+    def add_to(self, spec: JobSpec, files: CommandFiles) -> tuple[JobSpec, str]:
+        """Return the spec with its marker, and a note if the job keeps less than it should."""
+        keeps_files = bool(caller_process(dict(spec.environment)).files and self._selection.files)
+        reason = "the command names no file of its project"
+        if self._changes_project(spec, files):
+            keeps_files, reason = False, "the command changes the project"
+        is_own = keeps_files or _names_own_folder(spec, files)
+        needs_marker = is_own and spec.workdir is not None and not spec.nodes
+
+        recording = self._record(keeps_files) if keeps_files or needs_marker else None
+        if self._problem:
+            reason = f"esnode cannot store the project: {self._problem}"
+        keeps_files = keeps_files and recording is not None and bool(recording.files)
+        note = "" if keeps_files or not files.named else _note(files, reason)
+        if recording is None:
+            if needs_marker:
+                note = note or f"{reason}."
+                note += " The job can run on any node that has a folder of this name."
+            return spec, note
+        project = Project(
+            folder=self._folder,
+            marker=recording.marker,
+            needs_marker=needs_marker,
+            has_predecessors=bool(predecessors_of(spec)),
+            files_checksum="",
+        )
+        return with_project(spec, project, keeps_files=keeps_files), note
+
+    def _record(self, has_files: bool) -> Recording | None:
+        if has_files not in self._recordings:
+            selection = self._selection if has_files else self._selection._replace(files={})
+            recording = None
+            try:
+                recording = record(self._folder, selection, self._origin)
+                self._problem = self._problem or recording.problem
+            except OSError as error:
+                self._problem = str(error.strerror)
+            self._recordings[has_files] = recording
+        return self._recordings[has_files]
+
+    def _changes_project(self, spec: JobSpec, files: CommandFiles) -> bool:
+        # `run_scripts` leaves out the scripts that follow such a program.
+        words = _WORD.findall(" ".join(spec.command))
+        if not files.scripts and any(word in FETCHING_PROGRAMS for word in words):
+            return True
+        written = (
+            os.path.join(self._folder, path) for path in rules.written_paths(files.shell_code)
+        )
+        return rules.updates_project(files.shell_code) or any(
+            os.path.isfile(path) and name_in(self._folder, path) in self._selection.files
+            for path in set(written)
+        )
+
+
+def _note(files: CommandFiles, reason: str) -> str:
+    kept = "only the command's scripts are" if files.scripts else "no files are"
+    return f"{kept} kept as submitted, because {reason}."

@@ -1,0 +1,1 @@
+"""`esnode power capacity`."""

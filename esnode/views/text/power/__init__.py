@@ -1,0 +1,1 @@
+"""Text about budgets, draws and power limits."""

@@ -1,0 +1,1 @@
+"""Tables: their columns, filters, sorting and fit to the terminal."""
