@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.cli.power.rack_reader import relay_endpoint
 from esnode.cli.shared.options import note
 from esnode.cli.shared.since import parse_since
@@ -136,7 +137,7 @@ class ReportRacks:
         timeline = rack_timeline(list(filter(None, records)), len(node_ids), static_watts)
         notes = [f"Each point is a mean over {timeline.step_ms / 1000:,.0f} s; a gap is unknown."]
         if static_watts:
-            notes.append(f"Static loads count at their maximum of {static_watts:,} W.")
+            notes.append(f"Static loads count at their maximum of {watts_text(static_watts)}.")
         if timeline.is_estimated:
             notes.append("The draw of nodes without a power meter is estimated.")
         unread = [node.name for node, result in zip(nodes, records, strict=True) if not result]

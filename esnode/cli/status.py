@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.base.text import UNKNOWN, duration, number, size
+from esnode.base.text import UNKNOWN, duration, number, size, watts_text
 from esnode.cli.ignored_conditions import ignore_advice, ignored_entries, ignored_gpus
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.text import echo, echo_colored, fitted
@@ -124,11 +124,11 @@ def _machine(document: "NodeStatus") -> str:
     power = UNKNOWN
     if node_power:
         mark = "estimated, " if node_power["estimated"] else ""
-        power = f"{node_power['watts']:,.0f} W ({mark}{node_power['source']})"
+        power = f"{watts_text(node_power['watts'])} ({mark}{node_power['source']})"
     envelope = document["node_power_envelope_watts"]
     if envelope:
         envelope_state = "EXCEEDED" if document["node_power_envelope_exceeded"] else "ok"
-        power += f"  envelope {envelope:,.0f} W {envelope_state}"
+        power += f"  envelope {watts_text(envelope)} {envelope_state}"
 
     app = document["app"]
     used = size(document["mem_used_bytes"])

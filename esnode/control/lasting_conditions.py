@@ -13,6 +13,7 @@ from typing import NamedTuple
 from cluster.base.structs import replace
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.clock import unix_seconds
+from esnode.base.text import watts_text
 from esnode.control.hardware_conditions import braked_gpus
 from esnode.control.status_conditions import gpu_names
 from esnode.model.domain_draw import exceeded_bound
@@ -85,7 +86,7 @@ class LastingConditions:
             bound = "peak"
             bound_watts = config.peak_watts
         means = self._means(draw, config.budget_watts if config.peak_watts else None)
-        text = f"The rack draws {draw:,.0f} W of a {bound} of {bound_watts:,} W"
+        text = f"The rack draws {watts_text(draw)} of a {bound} of {watts_text(bound_watts)}"
         is_ongoing = True
         if not exceeded_bound(draw, config.budget_watts, config.peak_watts):
             # Under a peak, the budget still bounds the mean draw of a minute.
@@ -95,8 +96,8 @@ class LastingConditions:
             # The minute's mean can still be high after the excess itself has ended.
             is_ongoing = means.recent_watts > config.budget_watts
             text = (
-                f"The rack drew {means.minute_watts:,.0f} W over the last minute, of a budget of "
-                f"{config.budget_watts:,} W"
+                f"The rack drew {watts_text(means.minute_watts)} over the last minute, of a "
+                f"budget of {watts_text(config.budget_watts)}"
             )
         yield Condition.of(ConditionKind.RACK_OVER_BUDGET, text)
 
@@ -108,8 +109,8 @@ class LastingConditions:
         cap = governor.floor_watts + (target or 0)
         if own_draw > cap:
             text = (
-                f"Ignores its cap while the rack is over {bound}: draws {own_draw:,.0f} W, but was "
-                f"told to stay under {cap:,} W"
+                f"Ignores its cap while the rack is over {bound}: draws {watts_text(own_draw)}, "
+                f"but was told to stay under {watts_text(cap)}"
             )
             yield Condition.of(ConditionKind.POWER_CAP_IGNORED, text)
 

@@ -45,6 +45,7 @@ from cluster.power.ledger.layout import change_text
 from cluster.power.ledger.portions import PORTIONS_KIND, decode_portions
 from cluster.power.units import WATTS_MAX
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.base.times import utc_text
 from esnode.federation import profile_records
 from esnode.power.wiring.ids import is_circuit_domain
@@ -87,7 +88,7 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     rehearsal = ", to rehearse a lost feed" if command.is_lost_feed else ""
     return (
         f"limit {limit_id(signed.hash)} added by operator '{signer}': "
-        f"{sum(watts for _, watts in racks):,} W "
+        f"{watts_text(sum(watts for _, watts in racks))} "
         f"for {where} from {utc_text(start)} until {utc_text(start + seconds)}{daily}{rehearsal}"
         f"{_note_suffix(command.reason)}"
     )
@@ -142,13 +143,17 @@ def _describe_power_command(kind: str, body: bytes, name_of: NodeNameLookup) -> 
     match command:
         case GenesisCommand(domain_id=domain_id, budget_watts=watts, slots=slots):
             count = "1 slot" if len(slots) == 1 else f"{len(slots)} slots"
-            return f"power budget of {domain_id} was created with {watts:,} W and {count}"
+            return f"power budget of {domain_id} was created with {watts_text(watts)} and {count}"
         case BudgetSet(domain_id=domain_id, budget_watts=watts, settles=settles):
             fork_note = ", which resolves a fork of the operator log" if settles else ""
             if watts == WATTS_MAX:
                 return f"the budget of {domain_id} was removed{fork_note}"
-            peak = "" if command.peak_watts is None else f" with a peak of {command.peak_watts:,} W"
-            return f"the budget of {domain_id} is {watts:,} W{peak}{fork_note}"
+            peak = (
+                ""
+                if command.peak_watts is None
+                else f" with a peak of {watts_text(command.peak_watts)}"
+            )
+            return f"the budget of {domain_id} is {watts_text(watts)}{peak}{fork_note}"
         case JoinCommand(domain_id=domain_id, node_id=node_id, slot=slot):
             return f"node {name_of(node_id)} was assigned to slot {slot} of {domain_id}"
         # A reset has a tuple of tokens, which is empty in the record that begins it.
@@ -233,7 +238,9 @@ def _describe_declaration(body: bytes) -> str:
     if not declaration.budget_watts:
         return f"{declaration.domain_id} is no longer divided"
     parts = f", divided among {len(declaration.parts)} parts" if declaration.parts else ""
-    return f"the site file gives {declaration.domain_id} {declaration.budget_watts:,} W{parts}"
+    return (
+        f"the site file gives {declaration.domain_id} {watts_text(declaration.budget_watts)}{parts}"
+    )
 
 
 def _describe_freeze_command(body: bytes) -> str:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from cluster.base.structs import dataclass
 from cluster.power.domain_ids import domain_id_of
 from esnode.base.clock import boottime_seconds
+from esnode.base.text import watts_text
 from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, wait_for
 from esnode.cli.demo.load import FULL, IDLE, apply_load
@@ -89,10 +90,10 @@ class DemoRacks:
             spec = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts, ratio)
             _apply(session, partial(_plan_rack, session, spec))
             self._budgets_watts[rack] = spec.budget_watts
-            show_progress(f"rack {rack} has a budget of {spec.budget_watts:,} W")
+            show_progress(f"rack {rack} has a budget of {watts_text(spec.budget_watts)}")
         if self._has_row:
             self._create_row(session, (lowest, highest))
-            show_progress(f"the racks share the {self._budgets_watts[ROW]:,} W of {ROW}")
+            show_progress(f"the racks share the {watts_text(self._budgets_watts[ROW])} of {ROW}")
         for rack, machines in self._groups().items():
             for machine in machines:
                 self._wait_protected(rack, machine)

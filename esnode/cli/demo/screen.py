@@ -11,6 +11,7 @@ import click
 
 from cluster.base.structs import dataclass, replace
 from esnode.base.clock import monotonic_seconds
+from esnode.base.text import watts_text
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import StatusOptions, render
 from esnode.cli.demo.chaos import Chaos
@@ -223,12 +224,12 @@ def _rack_text(rack: DemoRackState, style: TableStyle) -> str:
 
 def _verdict_text(rack: DemoRackState, style: TableStyle) -> str:
     verdict = rack.verdict
-    now = "-" if verdict.now_watts is None else f"{verdict.now_watts:,.0f} W"
+    now = "-" if verdict.now_watts is None else f"{watts_text(verdict.now_watts)}"
     over = style.paint(
         f"{verdict.violation_count} over", "critical" if verdict.violation_count else "ok"
     )
     return (
-        f"hardware power limits: {now} of {rack.budget_watts:,} W; "
+        f"hardware power limits: {now} of {watts_text(rack.budget_watts)}; "
         f"{verdict.instants:,} checks, {over}"
     )
 
@@ -238,10 +239,11 @@ def _conclude(racks: DemoRacks) -> bool:
     is_over = False
     for rack, verdict in racks.conclude().items():
         allowed = racks.allowed_watts(rack)
-        worst = "-" if verdict.worst_watts is None else f"{verdict.worst_watts:,.0f} W"
+        worst = "-" if verdict.worst_watts is None else f"{watts_text(verdict.worst_watts)}"
         _report(
-            f"{budget_name(rack)}: power limits peaked at {worst} of {allowed:,.0f} W (budget less "
-            f"margin); {verdict.violation_count} of {verdict.instants:,} checks were over"
+            f"{budget_name(rack)}: power limits peaked at {worst} of {watts_text(allowed)} "
+            f"(budget less margin); {verdict.violation_count} of {verdict.instants:,} checks were "
+            "over"
         )
         is_over = is_over or verdict.violation_count > 0
     return is_over

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from cluster.migration.policy import STEADY_SECONDS
 from esnode.base.clock import boottime_seconds, monotonic_seconds, unix_seconds
-from esnode.base.text import number
+from esnode.base.text import number, watts_text
 from esnode.cli.cluster.screen import warnings
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
 from esnode.cli.demo.console import Caption, demo_console
@@ -169,8 +169,8 @@ class Tour:
         nodes = self._demo.settled(has_budget=True)["nodes"]
         uncapped = sum(node["power"]["highest_watts"]["value"] or 0 for node in nodes)
         self._narrate(
-            f"Rack {rack.rack} has a {rack.budget_watts:,} W budget. "
-            f"Uncapped, it could draw {uncapped:,.0f} W."
+            f"Rack {rack.rack} has a {watts_text(rack.budget_watts)} budget. "
+            f"Uncapped, it could draw {watts_text(uncapped)}."
         )
 
         job = self._submit("train", machines[0], gpus=2)
@@ -204,7 +204,8 @@ class Tour:
         echo("Demo passed.")
         echo(f"  Migration  train left the hot GPU and resumed on {target.name} at step {step}.")
         echo(
-            f"  Power      Hardware limits peaked at {peak}; the budget is {rack.budget_watts:,} W."
+            f"  Power      Hardware limits peaked at {peak}; the budget is "
+            f"{watts_text(rack.budget_watts)}."
         )
         slowdown = slowdown_ratio((node.hardware_path for node in machines), self._capped_since)
         if slowdown is not None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esnode.base.text import duration
+from esnode.base.text import duration, watts_text
 from esnode.cli.jobs.client import fetch_job
 from esnode.cli.jobs.placement_table import places_table, term_name, term_value
 from esnode.cli.jobs.routing import locate_job, with_routing
@@ -239,7 +239,7 @@ def _model_line(model: GpuModelSpeed) -> str:
     if model["h100_ratio"] is None:
         return f"{name}: speed unknown, because the driver reports no power limit"
     source = "estimated from the driver's data" if model["source"] == "estimated" else "data sheet"
-    draw = f"; assumed to draw {model['draw_watts']:,.0f} W" if model["draw_watts"] else ""
+    draw = f"; assumed to draw {watts_text(model['draw_watts'])}" if model["draw_watts"] else ""
     return f"{name}: {figure(model['h100_ratio'])} x the speed of an H100 ({source}){draw}"
 
 

@@ -25,6 +25,7 @@ import click
 
 from esnode import __version__
 from esnode.base.clock import monotonic_seconds
+from esnode.base.text import watts_text
 from esnode.cli.power.calibrated_settings import Settings, settings_of, snippet_lines, snippets
 from esnode.cli.power.load_command import running
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
@@ -317,9 +318,9 @@ def _describe_plan(plan: CalibrationPlan, command: tuple[str, ...], hold_seconds
     elif plan.get("has_node_meter") and hold_seconds >= FULL_HOLD_SECONDS:
         meter += f"\n{_FULL_LOAD_PLAN}"
     bound = (
-        f"No rack budget caps this node, so it may draw up to {plan['highest_watts']:,} W."
+        f"No rack budget caps this node, so it may draw up to {watts_text(plan['highest_watts'])}."
         if plan["cap_watts"] is None
-        else f"The node stays within its cap, now {plan['cap_watts']:,} W."
+        else f"The node stays within its cap, now {watts_text(plan['cap_watts'])}."
     )
     return (
         f"Load: {shlex.join(command)}\n"

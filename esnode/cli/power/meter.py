@@ -10,7 +10,7 @@ import trio
 
 from cluster.base.structs import replace
 from cluster.power.meter import MeterState
-from esnode.base.text import UNKNOWN
+from esnode.base.text import UNKNOWN, watts_text
 from esnode.cli.power.currents import current_lines
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.groups import CommandGroup
@@ -137,7 +137,7 @@ async def _read_after_discovery(device: NetworkMeter) -> None:
 
 def _render(spec: MeterSpec, status: MeterStatus) -> str:
     """Render a meter's state, and one line for each value that it has read."""
-    result = "" if status.watts is None else f"{status.watts:,.0f} W"
+    result = "" if status.watts is None else f"{watts_text(status.watts)}"
     # The meter's reason is left out if it only repeats that of one of its points.
     is_shown_below = status.reason in (f"{point.name}: {point.reason}" for point in status.points)
     reason = "" if is_shown_below else status.reason

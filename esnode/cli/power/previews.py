@@ -154,7 +154,11 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
             ("budget", watts_text(new), f"was {watts_text(old)} ({change_of(old, new)} W)"),
             *([("peak", peak, f"was {old_peak}")] if any(peaks) else []),
             ("floors", watts_text(plan.floors_watts), "reserved for every slot"),
-            ("shared", watts_text(plan.new_shared_watts), f"was {plan.old_shared_watts:,} W"),
+            (
+                "shared",
+                watts_text(plan.new_shared_watts),
+                f"was {watts_text(plan.old_shared_watts)}",
+            ),
         ]
     )
     answer, details = _split_answer(slowdown)

@@ -8,6 +8,7 @@ import click
 from cluster.power.domain_ids import is_rack_domain
 from esnode.base.inputs.errors import BadDocument
 from esnode.base.inputs.files import parse_document, read_file
+from esnode.base.text import watts_text
 from esnode.cli.cluster.admission import operator_session
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.durations import seconds_of
@@ -85,10 +86,10 @@ def _load(file: str) -> tuple[tuple[DeclaredRack, ...], Site | None]:
 
 
 def _describe(rack: DeclaredRack) -> str:
-    parts = [f"budget {rack.budget_watts:,} W", f"slots for nodes: {rack.nodes}"]
+    parts = [f"budget {watts_text(rack.budget_watts)}", f"slots for nodes: {rack.nodes}"]
     if rack.peak_watts:
-        parts.append(f"peak {rack.peak_watts:,} W")
-    parts += [f"{name} {watts:,} W" for name, watts in sorted(rack.static_watts.items())]
+        parts.append(f"peak {watts_text(rack.peak_watts)}")
+    parts += [f"{name} {watts_text(watts)}" for name, watts in sorted(rack.static_watts.items())]
     return f"{rack.rack}: {'; '.join(parts)}"
 
 

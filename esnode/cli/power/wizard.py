@@ -10,7 +10,7 @@ import click
 from cluster.base.structs import replace
 from cluster.power.domain_ids import rack_domain_id
 from cluster.power.ledger.commands import MILLION, NAME_CHARACTERS_MAX
-from esnode.base.text import precise_percent_text
+from esnode.base.text import precise_percent_text, watts_text
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.power.budgets.genesis import check_new
@@ -39,7 +39,7 @@ def prompt_rack_spec(context: "PowerContext", rack: str | None) -> RackSpec:
     highest = proposal.spec.budget_watts
     note(
         "\nEnter the capacity of the rack's feed, in watts. Its nodes could draw "
-        f"{highest:,} W at once."
+        f"{watts_text(highest)} at once."
     )
     budget = _ask("Budget", read_watts, str(highest))
     margin = _ask("Margin for meter error", _margin, "3%")

@@ -15,6 +15,7 @@ import trio
 from cluster.base.structs import replace
 from cluster.power.meter import METERED_ACCURACY_RATIO, MeterReading, MeterState
 from esnode.base.clock import monotonic_seconds
+from esnode.base.text import watts_text
 from esnode.drivers.meters import spec as specs
 from esnode.drivers.meters.base import Client, MeterError, connection_error
 from esnode.drivers.meters.currents.base import OffersCurrents
@@ -248,6 +249,8 @@ def _summarize(spec: specs.MeterSpec, points: Sequence[Point]) -> MeterStatus:
         return status
     watts = sum(point.value or 0.0 for point in known_points)
     if watts > spec.max_watts:
-        reason = f"the value is above max_watts ({spec.max_watts:,.0f} W); check its scale and type"
+        reason = (
+            f"the value is above max_watts ({watts_text(spec.max_watts)}); check its scale and type"
+        )
         return replace(status, state=MeterState.INVALID, reason=reason)
     return replace(status, watts=watts)

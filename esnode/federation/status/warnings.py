@@ -19,6 +19,7 @@ from cluster.status.conditions import KIND_TRAITS, Condition, ConditionKind, Sev
 from cluster.status.model import NodeState
 from cluster.status.unmet import UnmetKind, UnmetSummary
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.federation.status.condition_flags import (
     OBSERVE,
     OVERHEATING,
@@ -217,7 +218,7 @@ def _rack_warnings(
         if power.budget_watts is not None and exceeded_bound(
             draw_watts, power.budget_watts, power.peak_watts
         ):
-            text = f"draws {draw_watts:,.0f} W of a {bound} of {bound_watts:,.0f} W"
+            text = f"draws {watts_text(draw_watts)} of a {bound} of {watts_text(bound_watts)}"
             text += f" ({(draw_watts or 0.0) / bound_watts:.0%})" if bound_watts else ""
             yield _warning(WarningCode.RACK_OVER_BUDGET, "critical", rack.rack, text, over_age)
         elif over_age is not None and power.budget_watts is not None:
@@ -228,7 +229,10 @@ def _rack_warnings(
 
         caps_watts = rack.state.power_cap_watts.value
         if bound_watts is not None and (caps_watts or 0.0) > bound_watts:
-            text = f"caps total {caps_watts:,.0f} W, above the {bound} of {bound_watts:,.0f} W"
+            text = (
+                f"caps total {watts_text(caps_watts)}, above the {bound} of "
+                f"{watts_text(bound_watts)}"
+            )
             severity = "critical"
             pending_watts = sum(_pending_cap_watts(row) for row in rows if row.rack == rack.rack)
             if (caps_watts or 0.0) - pending_watts <= bound_watts:
@@ -289,7 +293,7 @@ def _pending_cap_watts(row: NodeRow) -> float:
 def _shadow_text(cap_min_watts: float | None, cap_max_watts: float | None) -> str:
     if not cap_min_watts or not cap_max_watts:
         return _SHADOW
-    caps = f"{cap_max_watts:,.0f} W"
+    caps = f"{watts_text(cap_max_watts)}"
     if cap_min_watts < cap_max_watts:
         caps = f"{cap_min_watts:,.0f} to {caps}"
     return f"{_SHADOW}; predicted node caps are {caps}"
@@ -302,7 +306,10 @@ def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning
         peak = domain.get("peak_watts")
         draw = domain_draw_watts(domain)
         if bound := exceeded_bound(draw, domain["budget_watts"], peak):
-            text = f"draws {draw:,} W of a {bound} of {peak or domain['budget_watts']:,} W"
+            text = (
+                f"draws {watts_text(draw)} of a {bound} of "
+                f"{watts_text(peak or domain['budget_watts'])}"
+            )
             yield _warning(WarningCode.DOMAIN_OVER_BUDGET, "critical", name, text)
         if is_only_observed(domain) and not domain.get("limit"):
             if not is_circuit_domain(name):  # the rack of a phase or bank says so already

@@ -11,6 +11,7 @@ from cluster.power.ledger.fallback import Fallback
 from cluster.power.units import WATTS_MAX, PowerDomainId
 from esnode.base.inputs.errors import BadValue, first_errors, shortened
 from esnode.base.inputs.names import parse_name
+from esnode.base.text import watts_text
 from esnode.power.budgets.errors import raise_if_any
 from esnode.power.budgets.fallback import read_fallback
 from esnode.power.budgets.quantities import BadQuantity, read_watts
@@ -117,5 +118,5 @@ def _read_named_watts(key: str, value: object) -> int:
     except BadQuantity as error:
         raise BadValue(f"{key} {error}") from None
     if watts >= WATTS_MAX:
-        raise BadValue(f"{key} must be below {WATTS_MAX:,} W")
+        raise BadValue(f"{key} must be below {watts_text(WATTS_MAX)}")
     return watts

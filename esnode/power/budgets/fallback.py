@@ -29,6 +29,7 @@ from cluster.power.ledger.layout import Layout
 from cluster.power.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
 from esnode.base.inputs.errors import BadValue, shortened_list
 from esnode.base.inputs.scalars import scalar_text
+from esnode.base.text import watts_text
 from esnode.model.documents.fallback import FeedMeter
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import InventoryNode
@@ -54,7 +55,7 @@ def read_fallback(watts: object, feeds: object, limit_watts: int) -> Fallback | 
     except BadQuantity as error:
         raise BadValue(f"fallback {error}") from None
     if value >= limit_watts:
-        raise BadValue(f"fallback must be below the budget or its peak ({limit_watts:,} W)")
+        raise BadValue(f"fallback must be below the budget or its peak ({watts_text(limit_watts)})")
     return Fallback(value, read_feeds(feeds))
 
 
@@ -176,21 +177,21 @@ def _rating_notes(
     bound = "their full rating" if fallback.peak_watts > fallback.watts else "the fallback"
     if limit_watts > fallback.peak_watts:
         yield (
-            "OVERLOAD: only the feeds together are rated for this peak. After a feed is "
-            "lost, the other breakers carry up to "
-            f"{limit_watts:,} W, {percent_above(limit_watts / fallback.peak_watts)}% of {bound}, "
-            f"for about {usual_seconds:.0f} s, or {longest_seconds:.0f} s if a meter or an agent "
-            "goes silent, plus the meter's own delay. It lasts longer behind a stuck meter, and "
+            "OVERLOAD: only the feeds together are rated for this peak. After a feed is lost, "
+            f"the other breakers carry up to {watts_text(limit_watts)}, "
+            f"{percent_above(limit_watts / fallback.peak_watts)}% of {bound}, for about "
+            f"{usual_seconds:.0f} s, or {longest_seconds:.0f} s if a meter or an agent goes "
+            "silent, plus the meter's own delay. It lasts longer behind a stuck meter, and "
             "without running agents it does not end. Each breaker's trip curve, the UPS and the "
             "cooling must allow that: a hydraulic-magnetic breaker can trip above 100%. Time it "
             "with `esnode power limit add --lost-feed`"
         )
     else:
         yield (
-            f"the caps stay within the breakers' full rating of {fallback.peak_watts:,} W "
-            "even if a feed is lost, so no breaker relies on a reaction. Running agents then hold "
-            f"each minute's mean within {fallback.watts:,} W. The UPS and the cooling must carry "
-            "the higher budget"
+            f"the caps stay within the breakers' full rating of {watts_text(fallback.peak_watts)} "
+            "even if a feed is lost, so no breaker relies on a reaction. Running agents then "
+            f"hold each minute's mean within {watts_text(fallback.watts)}. The UPS and the "
+            "cooling must carry the higher budget"
         )
     yield "every node must be plugged into every feed, and share its draw equally among them"
 
@@ -211,7 +212,7 @@ def fallback_notes(
         yield from _rating_notes(fallback, limit_watts, usual_seconds, longest_seconds)
     elif limit_watts > BREAKER_RATIO * fallback.watts > 0:
         yield (
-            f"after a feed is lost, the others carry up to {limit_watts:,} W, "
+            f"after a feed is lost, the others carry up to {watts_text(limit_watts)}, "
             f"{100 * limit_watts / fallback.watts:.0f}% of the fallback, for about "
             f"{usual_seconds:.0f} s, or {longest_seconds:.0f} s if a meter and an agent go "
             "silent, plus the meter's own delay; without running agents, it lasts. Above 125%, "

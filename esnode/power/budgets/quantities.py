@@ -8,6 +8,7 @@ from cluster.power.units import WATTS_MAX
 from esnode.base.inputs.errors import BadValue, shortened
 from esnode.base.inputs.quantities import parse_count, parse_ratio, parse_watts
 from esnode.base.inputs.scalars import scalar_text
+from esnode.base.text import watts_text
 
 WEIGHT_MAX = 1000
 
@@ -23,7 +24,7 @@ def read_watts(value: object) -> int:
         if watts != int(watts):
             raise BadValue("has a fraction of a watt; only whole watts are allowed (missing kW?)")
         if watts > WATTS_MAX:
-            raise BadValue(f"is too large; at most {WATTS_MAX:,} W")
+            raise BadValue(f"is too large; at most {watts_text(WATTS_MAX)}")
         return int(watts)
 
 

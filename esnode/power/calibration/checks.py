@@ -17,6 +17,7 @@ from math import sqrt
 from statistics import fmean, median, pstdev, stdev
 from typing import Literal, TypedDict
 
+from esnode.base.text import watts_text
 from esnode.model.interpolation import interpolate
 from esnode.model.speed_curves import DEFAULT, Points
 from esnode.power.calibration.analysis import Result
@@ -408,9 +409,13 @@ def _check_module(readings: Readings, result: Result | None) -> Finding:
         if not (top.module_draw_watts and bottom.module_draw_watts and is_fresh):
             return None, "a module gave no new reading; gpu_detail_interval must be at most 10 s"
         if (limit := top.module_limit_watts) and top.module_draw_watts > limit * (1 + ERROR_RATIO):
-            return False, f"a module drew {top.module_draw_watts:,.0f} W at a limit of {limit:,} W"
+            return (
+                False,
+                f"a module drew {watts_text(top.module_draw_watts)} at a limit of "
+                f"{watts_text(limit)}",
+            )
         if top.module_draw_watts < high.draw_watts(gpu) * (1 - ERROR_RATIO):
-            return False, f"a module drew {top.module_draw_watts:,.0f} W, less than its GPU"
+            return False, f"a module drew {watts_text(top.module_draw_watts)}, less than its GPU"
         # A fall below a tenth is too small to compare.
         if (gpu_fall := high.draw_watts(gpu) - low.draw_watts(gpu)) < 0.1 * high.draw_watts(gpu):
             return None, "a GPU's draw did not fall at its lowest limit"
@@ -418,7 +423,10 @@ def _check_module(readings: Readings, result: Result | None) -> Finding:
 
     # Judge the module that followed its GPU least.
     module_fall, gpu_fall = min(falls, key=lambda pair: pair[0] / pair[1])
-    text = f"a module's draw fell by {module_fall:,.0f} W when its GPU's fell by {gpu_fall:,.0f} W"
+    text = (
+        f"a module's draw fell by {watts_text(module_fall)} when its GPU's fell by "
+        f"{watts_text(gpu_fall)}"
+    )
     if module_fall > MODULE_FALL_RATIO_MAX * gpu_fall:
         return None, f"{text}, so its other load changed too"
     return module_fall >= MODULE_FALL_RATIO_MIN * gpu_fall, text
@@ -434,7 +442,10 @@ def _check_meter(readings: Readings, result: Result | None) -> Finding:
     gpu_watts = [reading.gpus_watts for reading in meter]
     meter_swing = max(meter_watts) - min(meter_watts)
     gpu_swing = max(gpu_watts) - min(gpu_watts)
-    text = f"the meter moved by {meter_swing:,.0f} W, and the GPUs' draw by {gpu_swing:,.0f} W"
+    text = (
+        f"the meter moved by {watts_text(meter_swing)}, and the GPUs' draw by "
+        f"{watts_text(gpu_swing)}"
+    )
     if meter_swing < STUCK_RATIO * gpu_swing:
         if meter[-1].at_seconds - meter[0].at_seconds < METER_DELAY_SECONDS_MAX:
             return None, f"{text}, in under a minute; use a longer --hold"
@@ -443,7 +454,8 @@ def _check_meter(readings: Readings, result: Result | None) -> Finding:
     if fmean(meter_watts) < fmean(gpu_watts):
         return (
             False,
-            f"the meter showed {fmean(meter_watts):,.0f} W for GPUs of {fmean(gpu_watts):,.0f} W",
+            f"the meter showed {watts_text(fmean(meter_watts))} for GPUs of "
+            f"{watts_text(fmean(gpu_watts))}",
         )
     delay = result.node_meter["delay_seconds"] if result.node_meter else None
     if delay is not None and delay > METER_DELAY_SECONDS_MAX:
@@ -460,7 +472,9 @@ def _check_reserve(readings: Readings, result: Result | None) -> Finding:
         if result.is_upper_bound:  # an upper bound above the reserve proves no excess
             return None, "the steps were too short for the node meter; use a longer --hold"
         rest = result.metered_rest_watts or rest
-    text = f"non-GPU draw is {rest:,} W, and the reserve {readings.reserve_watts:,} W"
+    text = (
+        f"non-GPU draw is {watts_text(rest)}, and the reserve {watts_text(readings.reserve_watts)}"
+    )
     is_final = result.has_levelled_off and not result.is_rest_understated
     if rest <= readings.reserve_watts and not is_final:
         return None, f"{text}, but the fans may not have reached full speed"

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from cluster.base.structs import replace
 from cluster.power.units import PowerDomainId
 from cluster.status.conditions import Condition, ConditionKind
+from esnode.base.text import watts_text
 from esnode.model.codes import EventCode, EventMessage
 from esnode.model.documents.fallback import FallbackStatus
 from esnode.power.node.controller import PowerController
@@ -61,7 +62,9 @@ class FallbackRecorder:
             fallback = domain["fallback"]
             assert fallback is not None
             verb = "would fall" if domain["is_shadow"] else "falls"
-            text = f"{domain_id} {verb} back to {fallback['watts']:,} W: {fallback['reason']}"
+            text = (
+                f"{domain_id} {verb} back to {watts_text(fallback['watts'])}: {fallback['reason']}"
+            )
             if domain_id not in self._episodes:
                 proven_seconds = watch.proven_seconds if watch else None
                 self._episodes[domain_id] = _Episode(now, proven_seconds, now)

@@ -25,6 +25,7 @@ from cluster.power.limit_schedule import RackLimit, Window, current_window
 from cluster.power.units import PowerDomainId
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.beat import next_snapshot
+from esnode.base.text import watts_text
 from esnode.base.thread_pools import thread_pool
 from esnode.base.times import utc_text
 from esnode.model.codes import EventCode, EventMessage
@@ -136,7 +137,7 @@ class LimitRecorder:
         if (limit := self._in_force) is None or limit["id"] == FALLBACK_ID:
             return
         noun = domain_kind(self._domain_id) if self._domain_id else "rack"
-        text = f"temporary limit {limit['id']} of {limit['watts']:,} W"
+        text = f"temporary limit {limit['id']} of {watts_text(limit['watts'])}"
         if self._power.deps.clock() - self._met_seconds > _UNMET_SECONDS:
             message = f"The {noun} does not meet {text}: {limit['cause']}"
             yield Condition.of(ConditionKind.POWER_LIMIT_UNMET, message, limit["id"])
@@ -266,7 +267,7 @@ class LimitRecorder:
         if is_active and before != phase:
             until = utc_text(record.end_unix_seconds)
             text = (
-                f"{name} began: {rack_limit.watts:,} W until {until} "
+                f"{name} began: {watts_text(rack_limit.watts)} until {until} "
                 f"({rack_limit.limit.terms.reason})"
             )
             self._emit(EventMessage(text, EventCode.LIMIT_BEGAN, change))

@@ -20,6 +20,7 @@ from cluster.power.rebalancing import DEADBAND_WATTS_MIN, ROW_ALIVE_SECONDS
 from cluster.status.conditions import Condition, ConditionKind, Severity
 from cluster.status.unmet import UnmetKind
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.base.times import utc_text
 from esnode.model.power_shortfall import PowerShortfall
 from esnode.model.readings.clock_causes import is_power_throttled
@@ -179,7 +180,10 @@ def withheld_power(power: PowerController) -> Iterator[Condition]:
             condition = Condition.of(ConditionKind.POWER_WITHHELD, text, domain_id)
             yield replace(condition, severity=Severity.WARNING)
         elif names and is_short and watts > DEADBAND_WATTS_MIN:
-            text = f"{watts:,} W of {domain_id}, held by {names} (not reporting), cannot be traded"
+            text = (
+                f"{watts_text(watts)} of {domain_id}, held by {names} (not reporting), cannot be "
+                "traded"
+            )
             yield Condition.of(ConditionKind.POWER_WITHHELD, text, domain_id)
 
 

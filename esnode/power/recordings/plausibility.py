@@ -14,6 +14,7 @@ from collections.abc import Collection
 from math import ceil
 
 from esnode.base.inputs.errors import BadDocument, shortened, shortened_list
+from esnode.base.text import watts_text
 from esnode.model.gpu_models import find_model
 from esnode.power.recordings import RecordingError
 from esnode.power.recordings.log_columns import RECORD_COMMAND
@@ -115,8 +116,8 @@ class DrawCheck:
             if self.highest_watts <= _UNKNOWN_MODEL_WATTS_MAX:
                 cause += ". Only if each reading is of a single GPU, put `gpu` in the column's name"
         raise RecordingError(
-            f"{origin}: {ratio:.0%} of {subject} are above {bound_watts:,} W, up to "
-            f"{self.highest_watts:,.0f} W, {excess}. {cause}"
+            f"{origin}: {ratio:.0%} of {subject} are above {watts_text(bound_watts)}, up to "
+            f"{watts_text(self.highest_watts)}, {excess}. {cause}"
         )
 
 
@@ -139,9 +140,9 @@ def require_within_limit(
     if count > max(_GLITCH_COUNT_MAX, _ABOVE_LIMIT_SHARE_MAX * len(draws)):
         raise RecordingError(
             f"{origin}: {count / len(draws):.0%} of a GPU's readings are well above its highest "
-            f"limit, {highest_watts:,} W ({source}), up to {max(draws):,.0f} W. Either these are "
-            f"whole nodes, or that limit is wrong. {_NEEDS_GPUS}. Take --gpu-max from "
-            "`nvidia-smi -q -d POWER` or `amd-smi static --limit`, never from the readings"
+            f"limit, {watts_text(highest_watts)} ({source}), up to {watts_text(max(draws))}. "
+            f"Either these are whole nodes, or that limit is wrong. {_NEEDS_GPUS}. Take --gpu-max "
+            "from `nvidia-smi -q -d POWER` or `amd-smi static --limit`, never from the readings"
         )
 
 

@@ -25,6 +25,7 @@ from typing import Literal, NamedTuple
 
 from cluster.base.structs import dataclass, replace
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.model.gpu_models import GPUS_PER_MODULE, find_model, is_workstation_card
 from esnode.model.readings.limits import LimitRange
 from esnode.power.budgets.proposal import LOWEST_LIMIT_RATIO
@@ -276,8 +277,8 @@ class RecordedRack:
             basis = "given"
         if lowest >= highest:
             raise RecordingError(
-                f"the lowest GPU limit, {lowest:,.0f} W, must be below the highest, "
-                f"{highest:,.0f} W; pass --gpu-min and --gpu-max"
+                f"the lowest GPU limit, {watts_text(lowest)}, must be below the highest, "
+                f"{watts_text(highest)}; pass --gpu-min and --gpu-max"
             )
         source = "--gpu-max" if options.gpu_highest_watts else model or "recorded"
         for gpu in gpus:
@@ -423,7 +424,8 @@ class RecordedRack:
         names = list(self._nodes)
         counts = Counter(gpu.model for gpu in self._gpus)
         ranges = (
-            f"{counts[model]} x {model or 'unknown model'}: {lowest:,} to {highest:,} W ({basis})"
+            f"{counts[model]} x {model or 'unknown model'}: {lowest:,} to {watts_text(highest)} "
+            f"({basis})"
             for model, (lowest, highest, basis) in sorted(self._ranges.items())
         )
 
@@ -444,7 +446,7 @@ class RecordedRack:
             meters_text += "; otherwise that of a typical 8 x H100 server"
         limits_text = "none recorded, so the draw counts as uncapped demand"
         if options.recorded_limit_watts:
-            limits_text = f"{options.recorded_limit_watts:,} W, to be lifted"
+            limits_text = f"{watts_text(options.recorded_limit_watts)}, to be lifted"
         elif recorded := [round(watts) for gpu in self._gpus for watts in gpu.limits.values()]:
             is_capped = any(node.capped_ratio for node in self.nodes.values())
             limits_text = f"{_span(recorded)} W (recorded)"
@@ -517,7 +519,7 @@ class RecordedRack:
             yield f"{count:,} missing or implausible GPU reading(s) were ignored."
         if (highest_reading := self._series.highest_watts) > GPU_WATTS_MAX:
             yield (
-                f"Rare readings of up to {highest_reading:,.0f} W for one GPU were taken for "
+                f"Rare readings of up to {watts_text(highest_reading)} for one GPU were taken for "
                 "sensor faults. If they are true, the highest draw is above this estimate."
             )
         readings_min = _COVERAGE_RATIO_MIN * len(self._instants) - 1

@@ -13,6 +13,7 @@ from cluster.base.ids import NodeId
 from cluster.power.ledger.commands import Slot
 from cluster.power.ledger.domain_config import DomainConfig
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.power.report.status import PeerPowerReport
 
 
@@ -75,6 +76,6 @@ def held_note(newcomers: Sequence[Newcomer], outside_names: Collection[str]) -> 
         )
     (newcomer,) = held
     return (
-        f", but is held at {newcomer.cap_watts:,} W, within the floor reserved for slot "
+        f", but is held at {watts_text(newcomer.cap_watts)}, within the floor reserved for slot "
         f"{newcomer.slot.name}; run `esnode power join {newcomer.report.name}`"
     )

@@ -15,6 +15,7 @@ from cluster.identity.limit_records import TemporaryLimit
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.limit_enforcer import LimitCompliance
 from cluster.power.limit_schedule import RackLimit, Window, current_window, last_window, levels
+from esnode.base.text import watts_text
 from esnode.model.documents.limits import LimitDocument, LimitInForce, LimitList, LimitPhase
 from esnode.model.documents.power import DomainStatus, SlotStatus
 from esnode.model.power_states import SlotState
@@ -101,7 +102,7 @@ def check_caps_within_limit(
     lowest = config.layout.lowest_budget_watts
     caps = domain["caps_watts"]
     if watts < lowest:
-        return False, f"floors, static loads and margin allow no less than {lowest:,} W"
+        return False, f"floors, static loads and margin allow no less than {watts_text(lowest)}"
     if domain["grade"] == "C":
         return False, domain["grade_reason"]
 

@@ -20,6 +20,7 @@ from cluster.power.ledger.layout import change_text
 from cluster.power.ledger.nesting import contained_racks, fixed_racks
 from cluster.power.limit_schedule import levels
 from cluster.power.units import PowerDomainId
+from esnode.base.text import watts_text
 from esnode.model.documents.draw import DomainDraw
 from esnode.model.documents.power import DomainStatus, NodePowerStatus
 from esnode.model.documents.power_parts import Decommissioning, PendingChange
@@ -243,7 +244,9 @@ def _add_limits(document: DomainStatus, status: PowerStatus, config: DomainConfi
     draw = document["total_draw"]
     if exceeded_bound(draw["watts"], config.budget_watts, config.peak_watts):
         noun = domain_kind(domain_id)
-        document["alarms"].append(f"the {noun} draws more than its {config.limit_watts:,} W")
+        document["alarms"].append(
+            f"the {noun} draws more than its {watts_text(config.limit_watts)}"
+        )
 
     compliance = status.limit_compliance or reported_compliance(status, config)
     limit = limit_in_force(status.limits, config, document, compliance, now, complete_watts(draw))

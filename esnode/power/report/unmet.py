@@ -12,6 +12,7 @@ from cluster.base.structs import replace
 from cluster.power.domain_ids import domain_argument
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.status.unmet import UnmetKind
+from esnode.base.text import watts_text
 from esnode.power.report.status import PeerPowerReport, PowerStatus
 from esnode.power.unmet.node import Finding
 from esnode.power.unmet.rack import RackFacts, RackNodeFacts
@@ -59,7 +60,10 @@ def rack_facts(
             failed = [one for one in findings if one.kind in _WIRING_KINDS]
             slot = static[node_id]
             if report.draw_watts and report.draw_watts > slot.floor_watts * _METER_ERROR_RATIO:
-                detail = f"{report.draw_watts:,.0f} W in slot {slot.name} of {slot.floor_watts:,} W"
+                detail = (
+                    f"{watts_text(report.draw_watts)} in slot {slot.name} of "
+                    f"{watts_text(slot.floor_watts)}"
+                )
                 failed.append(Finding(UnmetKind.ABOVE_STATIC_SLOT, detail))
             nodes.append(
                 RackNodeFacts(name=report.name, findings=failed, is_reporting=is_reporting)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from cluster.base.structs import dataclass
 from cluster.status.unmet import UnmetKind
+from esnode.base.text import watts_text
 from esnode.power.unmet.kinds import TRAITS, Effect
 
 
@@ -102,9 +103,9 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
         yield Finding(UnmetKind.NODE_METER, node.meter_problem)
     if outdated := node.outdated_floor:
         kind = UnmetKind.CPUS_UNCAPPED if outdated.is_for_cpus else UnmetKind.FLOOR_OUTDATED
-        yield Finding(kind, f"it needs a floor of {outdated.needed_watts:,} W")
+        yield Finding(kind, f"it needs a floor of {watts_text(outdated.needed_watts)}")
     if node.unconfirmed_watts is not None:
-        detail = f"the meter suggests about {node.unconfirmed_watts:,} W for the whole node"
+        detail = f"the meter suggests about {watts_text(node.unconfirmed_watts)} for the whole node"
         yield Finding(UnmetKind.RESERVE_TOO_LOW, detail)
 
 

@@ -18,6 +18,7 @@ from cluster.base.structs import dataclass
 from cluster.power.meter import MeterState
 from cluster.status.unmet import UnmetKind, UnmetSummary
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.model.documents.unmet import UnmetConditionStatus
 from esnode.power.unmet.kinds import TRAITS, Effect, weakens_protection
 from esnode.power.unmet.node import Finding
@@ -195,7 +196,9 @@ def _findings(node: RackNodeFacts) -> Iterator[Finding]:
     floor = node.slot_floor_watts
     needed = node.needed_floor_watts
     if floor is not None and needed is not None and needed > floor:
-        yield Finding(UnmetKind.FLOOR_TOO_LOW, f"{floor:,} W, but it needs {needed:,.0f} W")
+        yield Finding(
+            UnmetKind.FLOOR_TOO_LOW, f"{watts_text(floor)}, but it needs {watts_text(needed)}"
+        )
 
 
 def _silent_nodes(rack: RackFacts) -> Iterator[UnmetCondition]:

@@ -1,20 +1,22 @@
 """Phrases that plans and commands share."""
 
-from esnode.base.text import sentence_list
+from esnode.base.text import sentence_list, watts_text
 
 
 def reserved_floor_hint(domain_id: str, slot: str, floor_watts: int) -> str:
     """Explain that an empty slot keeps its floor, and how to release it."""
     kind, _, name = domain_id.partition(":")
     return (
-        f"the {floor_watts:,} W floor of slot {slot} stays reserved for a replacement until "
-        f"`esnode power slot remove {name if kind == 'rack' else domain_id} {slot}`"
+        f"the {watts_text(floor_watts)} floor of slot {slot} stays reserved for a replacement "
+        f"until `esnode power slot remove {name if kind == 'rack' else domain_id} {slot}`"
     )
 
 
 def budget_text(watts: int, peak_watts: int | None) -> str:
     """Describe a budget and its peak."""
-    return f"{watts:,} W" + ("" if peak_watts is None else f" with a peak of {peak_watts:,} W")
+    return f"{watts_text(watts)}" + (
+        "" if peak_watts is None else f" with a peak of {watts_text(peak_watts)}"
+    )
 
 
 def parked_warnings(parked: tuple[str, ...]) -> tuple[str, ...]:

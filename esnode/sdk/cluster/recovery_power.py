@@ -18,6 +18,7 @@ from cluster.power.ledger.commands import BudgetSet, JoinCommand, RetireCommand,
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.units import PowerDomainId
 from esnode.base.clock import monotonic_seconds
+from esnode.base.text import watts_text
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import InventoryNode
 from esnode.power.budgets.memberships import SlotAssignment, plan_join, plan_retire
@@ -142,8 +143,9 @@ def _why_too_large(node: InventoryNode, slot: Slot, domain_id: PowerDomainId) ->
     if is_rack_domain(domain_id):
         advice = f"run {remedy} in that rack"
     return (
-        f"{node.name} needs a floor of {floor_watts:,} W, so it cannot take slot {slot.name} of "
-        f"{domain_id} with {slot.floor_watts:,} W. After the recovery, {advice}"
+        f"{node.name} needs a floor of {watts_text(floor_watts)}, so it cannot take slot "
+        f"{slot.name} of {domain_id} with {watts_text(slot.floor_watts)}. After the recovery, "
+        f"{advice}"
     )
 
 

@@ -30,6 +30,7 @@ from cluster.power.ledger.domain_config import domain_configs_of
 from esnode.base.clock import unix_seconds
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import expand_names
+from esnode.base.text import watts_text
 from esnode.base.times import utc_text
 from esnode.power.budgets.budgets import find_domain_config
 from esnode.power.budgets.nested_domains import racks_under
@@ -220,7 +221,7 @@ def plan_limit(
     end = utc_text(terms.end_unix_seconds)
     period = f"{' daily' if is_daily else ''} from {begin} until {end}"
     return LimitPlan(
-        steps=tuple(f"limit {part.rack} to {part.watts:,} W{period}" for part in targets),
+        steps=tuple(f"limit {part.rack} to {watts_text(part.watts)}{period}" for part in targets),
         warnings=(*context.warnings, *problems, *notes),
         log_heads=log_heads(context.log),
         session=session,

@@ -18,6 +18,7 @@ from cluster.power.ledger.commands import MILLION, Slot
 from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.portions import Portion, Portions
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.client.routes import fetch
 from esnode.model.documents.capacity import (
@@ -59,11 +60,11 @@ from esnode.sdk.forecast.restrictions import restriction_warnings
 def check_bounds(budget_watts: int, peak_watts: int | None, fallback_watts: int | None) -> None:
     """Refuse a peak that is not above the budget, and a fallback that would lower nothing."""
     if peak_watts is not None and peak_watts <= budget_watts:
-        raise InvalidRequest(f"--peak must be above the budget of {budget_watts:,} W")
+        raise InvalidRequest(f"--peak must be above the budget of {watts_text(budget_watts)}")
     if fallback_watts is not None and not 0 < fallback_watts < (peak_watts or budget_watts):
         raise InvalidRequest(
             "--fallback must be above 0 and below the budget or its peak "
-            f"({peak_watts or budget_watts:,} W); pass the planned budget with --budget"
+            f"({watts_text(peak_watts or budget_watts)}); pass the planned budget with --budget"
         )
 
 
@@ -442,14 +443,14 @@ def status_setting(domain: DomainStatus) -> Setting:
 
 
 def _part_note(rack: str, setting: Setting, domain: str, part: Setting) -> str:
-    bound = f"{setting.budget_watts:,} W"
+    bound = f"{watts_text(setting.budget_watts)}"
     part_watts = part.budget_watts
     if setting.peak_watts and part.budget_watts == setting.budget_watts:  # only the peak is lower
-        bound = f"{setting.peak_watts:,} W peak"
+        bound = f"{watts_text(setting.peak_watts)} peak"
         part_watts = part.peak_watts or part.budget_watts
     return (
         f"{domain} binds before the {bound} of rack {rack}, so this assumes the "
-        f"{part_watts:,} W that its other racks leave. For all its racks, run "
+        f"{watts_text(part_watts)} that its other racks leave. For all its racks, run "
         f"`esnode power capacity {domain}`"
     )
 

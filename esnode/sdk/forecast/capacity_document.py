@@ -18,6 +18,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.power.feeds import BREAKER_RATIO
 from cluster.power.ledger.layout import Layout
+from esnode.base.text import watts_text
 from esnode.base.times import utc_text
 from esnode.model.documents.capacity import (
     CapacityGain,
@@ -353,15 +354,15 @@ def _describe_outlook(
         steps.append("Configure a meter for each feed, and use their IDs for A,B below.")
     if limit_watts > (lost_feed.peak_watts or BREAKER_RATIO * lost_watts):
         steps.append(
-            f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
-            "the fallback applies."
+            f"Check that the breakers and UPSs can carry {watts_text(limit_watts)} with a feed "
+            "lost, until the fallback applies."
         )
     if chosen_method == "peak" and not is_set and lost_feed.peak_watts is None:
         steps.append(
             f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a "
-            f"rating of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of "
-            "those options sets exactly that. First check that no contract or PDU alarm forbids "
-            f"seconds above {budget_watts:,} W."
+            f"rating of {watts_text(best.peak_watts)} or more; `--peak {best.peak_watts}W` in "
+            "place of those options sets exactly that. First check that no contract or PDU alarm "
+            f"forbids seconds above {watts_text(budget_watts)}."
         )
     elif not is_set:
         steps.append(f"Run `{command}`.")

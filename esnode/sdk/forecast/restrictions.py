@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from cluster.power.domain_ids import domain_argument
 from cluster.power.feeds import FALLBACK_ID
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.model.documents.power import NodePowerStatus
 
 _HOLDERS = {"thermal": "Thermal control", "policy": "A policy"}
@@ -53,7 +54,7 @@ def node_warnings(documents: Iterable[NodePowerStatus]) -> Iterator[str]:
 def _limits_in_force(nodes: list[NodePowerStatus], *, is_fallback: bool) -> str:
     """List the domains that a fallback holds, or else those that a temporary limit holds."""
     limits = {
-        f"{domain_argument(domain['currency'])} to {limit['watts']:,} W"
+        f"{domain_argument(domain['currency'])} to {watts_text(limit['watts'])}"
         for node in nodes
         for domain in node["currencies"]
         if (limit := domain.get("limit")) and (limit["id"] == FALLBACK_ID) == is_fallback

@@ -17,7 +17,7 @@ from typing import Literal, NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.power.feeds import BREAKER_RATIO
-from esnode.base.text import counted
+from esnode.base.text import counted, watts_text
 from esnode.power.forecast.calibration import freed_watts_max
 from esnode.power.forecast.demand import SLOPE_MAX, SLOPE_MIN
 from esnode.power.forecast.domain_part import Setting
@@ -169,11 +169,13 @@ def strict_advice(
         )
     if cost.peak_watts:
         step = peak_step.replace("{watts}", str(cost.peak_watts))
-        excess = f"no contract or PDU alarm forbids seconds above {setting.budget_watts:,} W"
+        excess = (
+            f"no contract or PDU alarm forbids seconds above {watts_text(setting.budget_watts)}"
+        )
         # An assumed rating is only an example. A lower peak may gain as much.
         lines.append(
-            f"- Allow a peak, if the breakers are rated for {cost.peak_watts:,} W and {excess}: "
-            f"{step}."
+            f"- Allow a peak, if the breakers are rated for {watts_text(cost.peak_watts)} and "
+            f"{excess}: {step}."
             if rating_watts
             else f"- Allow a peak, up to the breakers' full rating, if {excess}. For the usual "
             f"rating of {BREAKER_RATIO:g} times the budget, {step}."
@@ -200,8 +202,8 @@ def peak_command(name: str, budget_watts: int, *, has_breaker: bool) -> str:
 def excess_notice(name: str, setting: Setting, strict_step: str) -> str:
     """Say that a peak lets the draw exceed the stated watts."""
     return (
-        f"With the peak, {name} will draw more than {setting.budget_watts:,} W for seconds at a "
-        f"time. If a contract or a PDU's alarm allows no excess, {strict_step}."
+        f"With the peak, {name} will draw more than {watts_text(setting.budget_watts)} for "
+        f"seconds at a time. If a contract or a PDU's alarm allows no excess, {strict_step}."
     )
 
 

@@ -33,6 +33,7 @@ from cluster.power.ledger.fallback import Fallback
 from cluster.power.ledger.layout import Layout
 from cluster.power.units import PowerDomainId
 from esnode.base.clock import unix_seconds
+from esnode.base.text import watts_text
 from esnode.client import AgentRefused, AgentUnreachable
 from esnode.model.routes.node import STATUS
 from esnode.power.budgets.errors import PowerCommandError
@@ -164,8 +165,8 @@ def compare_bounds(session: Session, context: PowerContext, planned: Planned) ->
         is_tighter = needed > needed_before or bound not in before
         if is_tighter and bound.watts is not None and bound.watts < needed:
             problem = (
-                f"{bound.name} ({bound.watts:,} W) cannot hold the floors, static loads and "
-                f"margin, which would need {needed:,} W; {bound.advice}"
+                f"{bound.name} ({watts_text(bound.watts)}) cannot hold the floors, static loads "
+                f"and margin, which would need {watts_text(needed)}; {bound.advice}"
             )
             if not planned.is_connected:
                 raise PowerCommandError(problem)

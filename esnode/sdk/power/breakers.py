@@ -17,6 +17,7 @@ from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.nesting import rack_of_slot
 from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import BadValue
+from esnode.base.text import watts_text
 from esnode.power.budgets.breakers import Breaker
 from esnode.power.budgets.cuts import budgets_before_cuts
 from esnode.power.budgets.order import Stage, fallback_stage, in_order
@@ -134,8 +135,9 @@ def breaker_peak(session: Session, name: str, budget_watts: int) -> int:
         )
     if budget_watts >= rating.full_watts:
         raise InvalidRequest(
-            f"the recorded breaker of {name} is rated for {rating.full_watts:,} W, which leaves no "
-            f"room for a peak above {budget_watts:,} W; lower the budget, or omit --peak"
+            f"the recorded breaker of {name} is rated for {watts_text(rating.full_watts)}, which "
+            f"leaves no room for a peak above {watts_text(budget_watts)}; lower the budget, or "
+            "omit --peak"
         )
     return rating.full_watts
 

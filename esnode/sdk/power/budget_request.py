@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from esnode.base.inputs.errors import BadValue
+from esnode.base.text import watts_text
 from esnode.power.budgets.breakers import Breaker
 from esnode.power.wiring.model import Wiring
 from esnode.power.wiring.ratings import Rating
@@ -121,8 +122,8 @@ def _watts_under(request: BudgetRequest, rating: Rating | None) -> int:
         return rating.continuous_watts
     if rating is not None and watts > rating.continuous_watts and not request.feeds:
         raise InvalidRequest(
-            f"{watts:,} W is above the breaker's continuous rating of "
-            f"{rating.continuous_watts:,} W; lower WATTS, or leave it out"
+            f"{watts_text(watts)} is above the breaker's continuous rating of "
+            f"{watts_text(rating.continuous_watts)}; lower WATTS, or leave it out"
         )
     return watts
 
@@ -141,7 +142,7 @@ def _peak_under(
         return rating.full_watts
     if peak_watts > rating.full_watts and not request.feeds:
         raise InvalidRequest(
-            f"--peak {peak_watts:,} W is above the breaker's rating of {rating.full_watts:,} W; "
-            "lower it, or pass `--peak breaker`"
+            f"--peak {watts_text(peak_watts)} is above the breaker's rating of "
+            f"{watts_text(rating.full_watts)}; lower it, or pass `--peak breaker`"
         )
     return peak_watts

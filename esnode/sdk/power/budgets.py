@@ -19,6 +19,7 @@ from cluster.power.ledger.commands import BudgetSet, GenesisCommand, PowerComman
 from cluster.power.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.power.ledger.layout import Layout
 from cluster.power.units import WATTS_MAX, PowerDomainId
+from esnode.base.text import watts_text
 from esnode.model.documents.rack_power import PowerDocument
 from esnode.power.budgets import budgets
 from esnode.power.budgets.budgets import BudgetPlan
@@ -145,7 +146,9 @@ def plan_budget(
 ) -> FirstBudgetPlan | BudgetChangePlan:
     """Plan a budget, which is created if the rack has none."""
     if watts == WATTS_MAX:
-        raise InvalidRequest(f"{WATTS_MAX:,} W means no budget; use `esnode power budget remove`")
+        raise InvalidRequest(
+            f"{watts_text(WATTS_MAX)} means no budget; use `esnode power budget remove`"
+        )
     context = fetch_context(session)
     rack = _resolve_domain_name(context, rack)
     name = domain_argument(rack)
@@ -361,9 +364,11 @@ def plan_custom_budget(
     effect = replace(effect, notes=(*effect.notes, *notes))
     domain_id = effect.genesis.domain_id
     watts = effect.genesis.budget_watts
-    steps = [f"create a budget of {watts:,} W for {domain_id}, with {len(effect.slots)} slots"]
+    steps = [
+        f"create a budget of {watts_text(watts)} for {domain_id}, with {len(effect.slots)} slots"
+    ]
     if peak_watts is not None:
-        steps.append(f"set its peak to {peak_watts:,} W")
+        steps.append(f"set its peak to {watts_text(peak_watts)}")
     return FirstBudgetPlan(
         steps=tuple(steps),
         warnings=(*context.warnings, *effect.notes),

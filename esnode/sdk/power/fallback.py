@@ -14,6 +14,7 @@ from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.nesting import rack_of_slot
 from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import BadValue
+from esnode.base.text import watts_text
 from esnode.model.documents.fallback import FeedMeter
 from esnode.power.budgets.fallback import absence_note, check_meters, fallback_notes, maxima_of
 from esnode.power.budgets.unsupported_agents import require_supported_agents
@@ -139,7 +140,9 @@ def with_fallback(
     if is_raised(before, after):
         require_supported_agents(context.machines)
     if after is None:
-        notes = [f"nothing then lowers {domain_id} from {limit_watts:,} W when a feed is lost"]
+        notes = [
+            f"nothing then lowers {domain_id} from {watts_text(limit_watts)} when a feed is lost"
+        ]
     elif after == before:  # reads no other node, so that it cannot delay a cut
         notes = list(fallback_notes(after, limit_watts, {}))
     else:

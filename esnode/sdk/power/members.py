@@ -13,6 +13,7 @@ from cluster.power.domain_ids import is_rack_domain, rack_domain_id
 from cluster.power.ledger.commands import ChangePrepared, JoinCommand, Slot
 from cluster.power.ledger.domain_config import DomainConfig
 from esnode.base.inputs.names import fold_name
+from esnode.base.text import watts_text
 from esnode.power.budgets import memberships
 from esnode.power.budgets.budgets import find_domain_config
 from esnode.power.budgets.inventory import InventoryDomain, InventoryNode
@@ -233,7 +234,7 @@ def plan_one_join(
         )
     elif (machine.lowest_watts or 0) > existing.floor_watts:
         notes.append(
-            f"{machine.name} can exceed the {existing.floor_watts:,} W floor of its slot "
+            f"{machine.name} can exceed the {watts_text(existing.floor_watts)} floor of its slot "
             f"even at its lowest cap; pass --floor {math.ceil(machine.lowest_watts or 0)}"
         )
     return JoinPlan(

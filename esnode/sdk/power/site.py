@@ -27,6 +27,7 @@ from cluster.power.ledger.layout import Layout
 from cluster.power.ledger.nesting import nested_slot_name
 from cluster.power.units import WATTS_MAX, PowerDomainId
 from esnode.base.inputs.errors import first_errors, shortened_list
+from esnode.base.text import watts_text
 from esnode.power.budgets.budgets import oversized_notes
 from esnode.power.budgets.cuts import fallback_ceiling, within_cut
 from esnode.power.budgets.errors import PowerCommandError, raise_if_any
@@ -239,7 +240,7 @@ class SitePlan(Plan):
         if is_lifting or present is None:
             raise LogChanged(f"{line}; run this again")
         if after and after.at_most(present) != after:
-            session.note(f"{line}, and is not raised above {present.watts:,} W")
+            session.note(f"{line}, and is not raised above {watts_text(present.watts)}")
         return after and after.at_most(present)
 
 
@@ -298,7 +299,9 @@ def _declaration(change: SiteChange) -> Declaration:
 def _check_fixed_rack(context: PowerContext, name: str, watts: int) -> None:
     rack = context.domain_configs.get(PowerDomainId(name))
     if rack is None or rack.limit_watts > watts:
-        raise LogChanged(f"the budget of {name} is not within {watts:,} W yet; run this again")
+        raise LogChanged(
+            f"the budget of {name} is not within {watts_text(watts)} yet; run this again"
+        )
 
 
 def _plan_budget(session: Session, change: SiteChange, budget: Budget) -> Plan:
@@ -692,12 +695,12 @@ def describe(change: SiteChange) -> str:
         Action.FALLBACK: f"set the fallback of {name} to {change.fallback or 'none'}",
         Action.CREATE_RACK: f"create a budget of {after} for {name}",
         Action.LOWER: f"lower {name} from {before} to {after}",
-        Action.FLOOR: f"set the floor of {load} in {name} to {watts:,} W",
-        Action.STATIC_LOAD: f"reserve {watts:,} W in {name} for {load}",
+        Action.FLOOR: f"set the floor of {load} in {name} to {watts_text(watts)}",
+        Action.STATIC_LOAD: f"reserve {watts_text(watts)} in {name} for {load}",
         Action.CREATE_DOMAIN: f"create a budget of {after} for {name}{racks_suffix}",
         Action.CHANGE_RACKS: f"change the racks of {name} to {racks}",
         Action.METERS: f"set the meters of {name} to {shortened_list(change.meters or ['none'])}",
-        Action.FIXED_RACK: f"count {domain_argument(load)} in {name} as {watts:,} W",
+        Action.FIXED_RACK: f"count {domain_argument(load)} in {name} as {watts_text(watts)}",
         Action.REMOVE_RACKS: f"take {racks} out of {name}",
         Action.DIVIDE: f"divide {after} of {name} among its {len(change.parts)} parts",
         Action.RAISE: f"raise {name} from {before} to {after}",

@@ -18,6 +18,7 @@ from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.layout import change_text
 from cluster.power.units import PowerDomainId
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.power.budgets.budgets import find_domain_config
 from esnode.power.budgets.errors import raise_if_any
 from esnode.power.budgets.floors import needed_floors
@@ -128,10 +129,10 @@ def _static_node_notes(context: PowerContext, slot: Slot | None) -> Iterator[str
             continue
         result = "caps the node there; the predicted slowdown leaves the node out"
         if (node.lowest_watts or 0) > slot.floor_watts:
-            result = f"cannot cap the node below {node.lowest_watts:,.0f} W, and starts no job"
+            result = f"cannot cap the node below {watts_text(node.lowest_watts)}, and starts no job"
         yield (
-            f"{node.name} can draw {node.highest_watts:,.0f} W, and its slot has "
-            f"{slot.floor_watts:,} W. An enforcing agent {result}. A node above its slot "
+            f"{node.name} can draw {watts_text(node.highest_watts)}, and its slot has "
+            f"{watts_text(slot.floor_watts)}. An enforcing agent {result}. A node above its slot "
             "can take the rack over its budget"
         )
 

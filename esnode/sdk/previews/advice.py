@@ -5,7 +5,7 @@ from math import ceil
 
 from cluster.base.ids import NodeId
 from cluster.power.ledger.commands import MILLION
-from esnode.base.text import sentence_list
+from esnode.base.text import sentence_list, watts_text
 from esnode.power.forecast.forecast import Forecast, gain_over
 from esnode.power.forecast.rack import is_metered, node_slots
 from esnode.sdk.forecast.demand import NodeReading
@@ -85,8 +85,9 @@ def site_limit_warnings(
     planned_watts = busy.planned.gpu_watts or 0.0
     if planned_watts < _KEPT_RATIO * site_watts:
         yield (
-            f"! At full load, this lowers GPU limits from the site's {site_watts:,.0f} W to "
-            f"{planned_watts:,.0f} W. {_peak_advice(expected, readings, site_watts, rating_watts)}"
+            f"! At full load, this lowers GPU limits from the site's {watts_text(site_watts)} to "
+            f"{watts_text(planned_watts)}. "
+            f"{_peak_advice(expected, readings, site_watts, rating_watts)}"
         )
     lifting = gain_over(expected.lifted, expected.planned)
     points = round(lifting.points) if lifting else 0
@@ -134,6 +135,6 @@ def _peak_advice(
         return f"{opening}; {option} keeps them, if the breaker can carry that."
     return (
         f"{opening}; {option} permits them, if the breaker can carry that. But by the present "
-        f"draw, the budget would still hold them to {peaked_watts:,.0f} W. Agents overestimate "
-        "that draw for some minutes after they start."
+        f"draw, the budget would still hold them to {watts_text(peaked_watts)}. Agents "
+        "overestimate that draw for some minutes after they start."
     )

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.base.text import UNKNOWN
+from esnode.base.text import UNKNOWN, watts_text
 from esnode.views.text.text import one_line
 
 if TYPE_CHECKING:
@@ -108,7 +108,7 @@ def long_watts(value: object, units: Units = Units.AUTO) -> str:
     if (value := figure(value)) is None:
         return UNKNOWN
     if units is Units.WATTS or (units is Units.AUTO and abs(value) < 1000):
-        return f"{value:,.0f} W"
+        return f"{watts_text(value)}"
     if units is Units.KILOWATTS:
         return f"{value / 1000:,.2f} kW"
     figures = _three_figures(value)

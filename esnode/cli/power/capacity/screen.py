@@ -17,6 +17,7 @@ from esnode.base.text import (
     percent_text,
     rounded_duration,
     sentence_list,
+    watts_text,
 )
 from esnode.cli.power.capacity import verdict
 from esnode.cli.power.capacity.verdict import NAMES
@@ -279,8 +280,8 @@ def _draw_chart(document: RackCapacity) -> tuple[str, str]:
 
 def _second_feed_lines(document: RackCapacity) -> Iterator[str]:
     for row in document.get("second_feed", ()):
-        peak = f" with a peak of {row['peak_watts']:,} W" if row["peak_watts"] else ""
-        subject = f"{_FEED_FORMS[row['form']]} ({row['budget_watts']:,} W{peak})"
+        peak = f" with a peak of {watts_text(row['peak_watts'])}" if row["peak_watts"] else ""
+        subject = f"{_FEED_FORMS[row['form']]} ({watts_text(row['budget_watts'])}{peak})"
         if row["one_feed_speed_ratio"] is None:
             yield f"{subject}: the floors do not fit one feed."
             continue
@@ -301,10 +302,10 @@ def fallback_lines(document: RackCapacity) -> Iterator[str]:
     """Yield what the rack can do with a feed lost."""
     if not (fallback := document.get("fallback")):
         return
-    opening = f"With a feed lost ({fallback['watts']:,} W)"
+    opening = f"With a feed lost ({watts_text(fallback['watts'])})"
     room = fallback["added_nodes_max"]
     if room is None:
-        yield f"{opening}, the floors do not fit: they need {fallback['lowest_watts']:,} W."
+        yield f"{opening}, the floors do not fit: they need {watts_text(fallback['lowest_watts'])}."
     else:
         plural = "" if room == 1 else "s"
         yield (
@@ -328,8 +329,8 @@ def _subject(document: RackCapacity) -> str:
     name = f"rack {document['rack']}" if document["rack"] else "the recorded nodes"
     if ":" in name:  # another kind of domain, such as row:a
         name = document["rack"]
-    peak = f", peak {document['peak_watts']:,} W" if document["peak_watts"] else ""
-    return f"{name} at {document['budget_watts']:,} W{peak}"
+    peak = f", peak {watts_text(document['peak_watts'])}" if document["peak_watts"] else ""
+    return f"{name} at {watts_text(document['budget_watts'])}{peak}"
 
 
 def _methods(document: RackCapacity) -> list[Method]:
@@ -355,7 +356,7 @@ def _table(document: RackCapacity) -> tuple[list[str], list[list[str]]]:
 
     def remark(row: CapacityRow) -> str:
         if row["missing_watts"]:
-            return f"floors do not fit: {row['missing_watts']:,} W missing"
+            return f"floors do not fit: {watts_text(row['missing_watts'])} missing"
         if exceeds_fallback(row):
             return "floors exceed the fallback"
         if document["enforcement_problem"] and not row["added_nodes"]:

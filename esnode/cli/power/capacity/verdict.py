@@ -10,7 +10,14 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from cluster.power.domain_ids import domain_id_of, domain_kind
-from esnode.base.text import UNKNOWN, counted, kilowatts_text, percent_text, rounded_duration
+from esnode.base.text import (
+    UNKNOWN,
+    counted,
+    kilowatts_text,
+    percent_text,
+    rounded_duration,
+    watts_text,
+)
 from esnode.model.documents.capacity import (
     Alternative,
     CapacityGain,
@@ -228,8 +235,9 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
     # a `command` if that set-up is also feasible.
     if row["missing_watts"]:
         yield (
-            f"With {counted(row['nodes'], 'node')}, the budget is {row['missing_watts']:,} W too "
-            "low even for the floors: the GPUs' lowest limits, plus a reserve for all other parts."
+            f"With {counted(row['nodes'], 'node')}, the budget is "
+            f"{watts_text(row['missing_watts'])} too low even for the floors: the GPUs' lowest "
+            "limits, plus a reserve for all other parts."
         )
         if unread_count := sum(node.get("unread_gpus", 0) for node in document["demand"]):
             yield f"The floors include {counted(unread_count, 'GPU')} without readings."
@@ -244,7 +252,7 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
         assert fallback is not None  # the budget itself covers the floors
         yield (
             "No set-up is recommended: the fallback must be at least "
-            f"{fallback['lowest_watts']:,} W. Use fewer nodes or larger feeds."
+            f"{watts_text(fallback['lowest_watts'])}. Use fewer nodes or larger feeds."
         )
     elif advice["method"]:
         setup = "a strict budget"
@@ -406,7 +414,7 @@ def _alternatives(outlook: CapacityOutlook) -> Iterator[str]:
         text = ", ".join(
             f"{percent_text(ratio)} with {name}" for ratio, name in speeds if ratio is not None
         )
-        missing = f"the budget is {case['missing_watts']:,} W below what esnode reserves"
+        missing = f"the budget is {watts_text(case['missing_watts'])} below what esnode reserves"
         added = case.get("added_nodes")
         if text and added and added != outlook.get("added_nodes"):
             speed = percent_text(outlook["growth_speed_ratio"])

@@ -11,6 +11,7 @@ from cluster.power.enforcement_grade import (
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.nesting import contained_racks, fixed_racks
 from esnode.base.inputs.errors import shortened_list
+from esnode.base.text import watts_text
 from esnode.model.documents.power import SlotStatus
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report.domain.members import nodes_outside, observe_slot, scoped_to
@@ -72,7 +73,7 @@ def grade_detail(enforcement: EnforcementStatus, noun: str, outside_note: str) -
             late = (
                 f" (not within the present budget: {shortened_list(enforcement.late, _NAMES_MAX)})"
             )
-        reasons.append(f"caps total {enforcement.excess_watts:,} W too much{late}")
+        reasons.append(f"caps total {watts_text(enforcement.excess_watts)} too much{late}")
     if reasons:
         return "; ".join(reasons)
     if enforcement.late:

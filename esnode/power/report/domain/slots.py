@@ -13,6 +13,7 @@ from cluster.power.limit_schedule import cap_levels
 from cluster.power.rebalancing import ROW_ALIVE_SECONDS
 from cluster.power.regulator import BudgetControl
 from cluster.power.units import watts_of
+from esnode.base.text import watts_text
 from esnode.model.documents.power import SlotStatus
 from esnode.model.power_states import SLOTS_WITHOUT_NODE, SlotState
 from esnode.power.report.domain.members import (
@@ -277,7 +278,7 @@ def _refusal_cause(
         return "the node cannot be capped this low; raise its floor or the budget"
     needed_watts = None if report is None else report.needed_floor_watts
     if needed_watts is not None and needed_watts > slot.floor_watts:
-        return f"the node cannot be capped below {needed_watts:,.0f} W; raise its floor"
+        return f"the node cannot be capped below {watts_text(needed_watts)}; raise its floor"
     if needed_watts is None and minimum_watts:  # a node in another rack reports no lowest cap
         return "its floor is too low, or the hardware refuses; see `esnode power status` there"
     return "the hardware rejects a lower cap"

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
-from esnode.base.text import UNKNOWN, number
+from esnode.base.text import UNKNOWN, number, watts_text
 from esnode.model.documents.status import GpuStatus, NodeStatus
 from esnode.model.documents.status_rows import GpuProcessRow, ProcessOwnerRow
 from esnode.model.readings.gpu import ProcessOwner
@@ -168,7 +168,7 @@ def node_power(view: View) -> list[Fact]:
     envelope = status["node_power_envelope_watts"]
     # The gauge's scale: the cap, else the alert threshold, else the highest possible draw.
     gauge_scale = cap or envelope or highest
-    text = f"{node_draw(status)}/{gauge_scale:,.0f} W" if gauge_scale else node_draw(status)
+    text = f"{node_draw(status)}/{watts_text(gauge_scale)}" if gauge_scale else node_draw(status)
 
     if cap:
         limits_text = f"cap {number(cap, ' W')}"

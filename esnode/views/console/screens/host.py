@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from esnode.base.text import UNKNOWN, duration, number, size
+from esnode.base.text import UNKNOWN, duration, number, size, watts_text
 from esnode.model.documents.status import NodeStatus
 from esnode.model.documents.status_rows import FilesystemRow, TemperatureRow
 from esnode.model.readings.host import ROOT_MOUNTPOINTS
@@ -110,7 +110,7 @@ def _spikes(view: View) -> str:
     # Consecutive minutes above the limit are one spike.
     count = sum(is_above for is_above, _ in groupby(watts > limit for watts in known))
     spikes = {0: "no spike", 1: "1 spike"}.get(count, f"{count} spikes")
-    return f"{max(known):,.0f} W, {spikes} above {limit:,.0f} W"
+    return f"{watts_text(max(known))}, {spikes} above {watts_text(limit)}"
 
 
 def _temperatures(status: NodeStatus) -> str:

@@ -16,7 +16,7 @@ from cluster.base.members import RESPONDING_STATES
 from cluster.base.structs import replace
 from cluster.power.domain_ids import rack_domain_id
 from cluster.power.feeds import FALLBACK_ID
-from esnode.base.text import number
+from esnode.base.text import number, watts_text
 from esnode.model.documents.cluster import MemberStatus, Quantity, RackStatus
 from esnode.model.documents.power import DeviceStatus, DomainStatus, SlotStatus
 from esnode.model.documents.status import NodeStatus
@@ -66,7 +66,7 @@ def _watts_column(name: str, key: str) -> Column:
 def _change_text(watts: float) -> str:
     if not watts:
         return ""
-    return f"{'▲' if watts > 0 else '▼'}{abs(watts):,.0f} W"
+    return f"{'▲' if watts > 0 else '▼'}{watts_text(abs(watts))}"
 
 
 _COLUMNS = (
@@ -344,7 +344,7 @@ def _summary(view: View, rack: str) -> Facts:
     # Describe the budget by the rack's verdict if there is one, and otherwise by its grade.
     is_observed = is_only_observed(budget)
     level_name = "warning" if budget.get("is_shadow") else GRADE_WORDS.get(budget["grade"])
-    text = f"{budget['budget_watts']:,} W, {budget['grade_reason']}"
+    text = f"{watts_text(budget['budget_watts'])}, {budget['grade_reason']}"
     if (verdict := budget.get("verdict")) and not is_observed:
         level_name = protection_level(verdict)
         text = power_text(verdict)
@@ -368,7 +368,7 @@ def _summary(view: View, rack: str) -> Facts:
         facts.append(("Jobs", "; ".join(work)))
     facts += _peak_facts(budget)
     for label, watts, detail in limit_facts(budget):
-        facts.append((label.capitalize(), f"{watts:,} W, {detail}"))
+        facts.append((label.capitalize(), f"{watts_text(watts)}, {detail}"))
     facts.append((bar_label, partial(_shares, budget, is_legend=False)))
     facts.append(("", partial(_shares, budget, is_legend=True)))
     if not view.is_narrow:
@@ -380,7 +380,7 @@ def _summary(view: View, rack: str) -> Facts:
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
     if view.is_narrow:
         for _, watts, _ in headroom_parts(budget)[:1]:
-            caption += f", {watts:,} W unreserved"
+            caption += f", {watts_text(watts)} unreserved"
     return Facts(title, facts, caption=caption)
 
 
@@ -398,21 +398,21 @@ def _draw_gauge(view: View, rack: str, budget: DomainStatus) -> Graphic:
     draw = budget["total_draw"]["watts"]
     allowed = _allowed_watts(budget)
     bound = "limit" if allowed < budget["budget_watts"] else "budget"
-    text = "unknown" if draw is None else f"{draw:,.0f} W, {draw / allowed:.0%} of the {bound}"
+    text = "unknown" if draw is None else f"{watts_text(draw)}, {draw / allowed:.0%} of the {bound}"
     return gauge(draw, allowed, text, warns=False, is_critical=rack in overloaded_racks(view.store))
 
 
 def _peak_facts(budget: DomainStatus) -> Iterator[Fact]:
     if peak := budget.get("peak_watts"):
-        yield "Peak", f"{peak:,} W, {budget['guarantee_reason']}"
+        yield "Peak", f"{watts_text(peak)}, {budget['guarantee_reason']}"
 
 
 def headroom_facts(budget: DomainStatus) -> Iterator[Fact]:
     """Yield a budget's usable headroom, and what the rest is reserved for."""
     if parts := headroom_parts(budget):
         (_, usable_watts, _), *reserved = parts
-        usable = f"usable {usable_prefix(budget.get('verdict'))}{usable_watts:,} W"
-        reserves = [f"{name} {watts:,} W" for name, watts, _ in reserved]
+        usable = f"usable {usable_prefix(budget.get('verdict'))}{watts_text(usable_watts)}"
+        reserves = [f"{name} {watts_text(watts)}" for name, watts, _ in reserved]
         yield "Headroom", usable + (f"; reserved: {', '.join(reserves)}" if reserves else "")
 
 
@@ -459,7 +459,7 @@ def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
         name = slot["node"] or slot["slot"]
         if is_legend:
             # The longest label that fits.
-            labels = (f"▏{name} {cap:,} W", f"▏{name}", "▏", "")
+            labels = (f"▏{name} {watts_text(cap)}", f"▏{name}", "▏", "")
             text = next(label for label in labels if len(label) <= cells).ljust(cells)
         elif slot["draw_watts"] is None:
             text = "?" * cells

@@ -1,6 +1,6 @@
 """Why a job is slow, and which of its GPUs are unused, as sentences."""
 
-from esnode.base.text import duration
+from esnode.base.text import duration, watts_text
 from esnode.model.documents.jobs import JobPowerCap, ListedJobRow
 from esnode.views.text.cluster_text import cell_text
 from esnode.views.text.text import one_line
@@ -52,14 +52,19 @@ def power_cap_line(cap: JobPowerCap) -> str:
             f"the emergency throttle of {domain}" if domain else "the rack's emergency throttle"
         )
         other_watts = cap["missing_watts"] - throttle
-        rest = f" The other {other_watts:,} W are withheld by {budget}." if other_watts > 0 else ""
+        rest = (
+            f" The other {watts_text(other_watts)} are withheld by {budget}."
+            if other_watts > 0
+            else ""
+        )
         return (
-            f"Power-capped by {throttle_name}, which withholds {throttle:,} W: the "
-            f"node's cap is {cap['cap_watts']:,} W, its demand {cap['demand_watts']:,} W "
-            f"({cap['missing_watts']:,} W short). The throttle ends by itself after the overload; "
-            f"`esnode cluster alerts` names the cause.{rest}"
+            f"Power-capped by {throttle_name}, which withholds {watts_text(throttle)}: the node's "
+            f"cap is {watts_text(cap['cap_watts'])}, its demand {watts_text(cap['demand_watts'])} "
+            f"({watts_text(cap['missing_watts'])} short). The throttle ends by itself after the "
+            f"overload; `esnode cluster alerts` names the cause.{rest}"
         )
     return (
-        f"Power-capped by {budget}: the node's cap is {cap['cap_watts']:,} W, its demand "
-        f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."
+        f"Power-capped by {budget}: the node's cap is {watts_text(cap['cap_watts'])}, its demand "
+        f"{watts_text(cap['demand_watts'])} ({watts_text(cap['missing_watts'])} short). See "
+        "`esnode power status`."
     )

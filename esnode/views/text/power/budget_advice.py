@@ -9,6 +9,7 @@ from typing import NamedTuple
 from cluster.power.domain_ids import domain_argument
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.placeholders import only_name
+from esnode.base.text import watts_text
 from esnode.model.documents.power import DomainStatus, NodePowerStatus
 from esnode.model.documents.power_parts import HeadroomParts
 from esnode.model.power_states import VACANT_SLOTS
@@ -85,9 +86,9 @@ def peak_advice(power: NodePowerStatus) -> str:
         return ""
     name = domain_argument(domain["currency"])
     return one_line(
-        f"The {domain['peak_watts']:,} W peak of {name} limits {power['node']}, so a larger "
-        "budget alone would not help. Raise the peak if the breaker can carry it: "
-        f"`esnode power budget set {name} {domain['budget_watts']} --peak WATTS`."
+        f"The {watts_text(domain['peak_watts'])} peak of {name} limits {power['node']}, so a "
+        "larger budget alone would not help. Raise the peak if the breaker can carry it: `esnode "
+        f"power budget set {name} {domain['budget_watts']} --peak WATTS`."
     )
 
 
@@ -97,9 +98,9 @@ def _reserve_of_absent_nodes(domain: DomainStatus, headroom: HeadroomParts) -> _
     node = only_name(domain.get("absent_nodes") or (), "NODE")
     return _Reserve(
         watts,
-        f"{watts:,} W of the budget are reserved for unreachable nodes: {absent}. Start their "
-        "agents. Only if a node is powered off, run "
-        f"`esnode cluster recover {node} --powered-off`.",
+        f"{watts_text(watts)} of the budget are reserved for unreachable nodes: {absent}. Start "
+        f"their agents. Only if a node is powered off, run `esnode cluster recover {node} "
+        "--powered-off`.",
     )
 
 
@@ -114,7 +115,7 @@ def _reserves(
     empty = only_name([slot["slot"] for slot in vacant], "SLOT")
     yield _Reserve(
         watts,
-        f"{watts:,} W of the budget are reserved for slots without a node: "
+        f"{watts_text(watts)} of the budget are reserved for slots without a node: "
         f"{shortened_list([slot['slot'] for slot in vacant])}. Fill one with "
         f"`esnode power join`, or release it with `esnode power slot remove {name} {empty}`.",
     )
@@ -140,7 +141,7 @@ def _reserves(
     remedy = _CALIBRATE if is_calibrated is False else "A floor is never lent to other nodes."
     yield _Reserve(
         watts,
-        f"{watts:,} W of the budget are in the floors of nodes that draw less: "
+        f"{watts_text(watts)} of the budget are in the floors of nodes that draw less: "
         f"{_names(below_floor)}.",
         remedy,
     )
@@ -149,9 +150,10 @@ def _reserves(
     watts = sum(map(_undrawn_demand_watts, over_demanding))
     yield _Reserve(
         watts,
-        f"{_names(over_demanding)} asked for {watts:,} W more than is drawn there. A node keeps "
-        "watts for fans and CPUs, for a model server's bursts, and for a job that has paused; "
-        f"`esnode power explain {over_demanding[0].name if over_demanding else node}` says which.",
+        f"{_names(over_demanding)} asked for {watts_text(watts)} more than is drawn there. A node "
+        "keeps watts for fans and CPUs, for a model server's bursts, and for a job that has "
+        f"paused; `esnode power explain {over_demanding[0].name if over_demanding else node}` "
+        "says which.",
     )
 
 
@@ -182,7 +184,7 @@ def _reserve_of_busy_nodes(
         )
     return _Reserve(
         watts,
-        f"{watts:,} W of the budget are reserved for the fans and CPUs of busy nodes.",
+        f"{watts_text(watts)} of the budget are reserved for the fans and CPUs of busy nodes.",
         remedy,
     )
 

@@ -1,5 +1,6 @@
 """Says what the agent has learned about its node meter, and whether a peak would gain."""
 
+from esnode.base.text import watts_text
 from esnode.model.documents.power import NodeMeterStatus
 
 _NOISY_RATIO = 0.02
@@ -33,4 +34,7 @@ def describe_peak_gain(meter: NodeMeterStatus) -> str:
         )
     if not unused:
         return "a peak would gain only while some GPUs draw less than their limits"
-    return f"a peak would gain: at full load, up to {unused:,} W of this node's reserve is unused"
+    return (
+        f"a peak would gain: at full load, up to {watts_text(unused)} of this node's reserve is "
+        "unused"
+    )

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from esnode.base.inputs.errors import shortened_list
-from esnode.base.text import UNKNOWN
+from esnode.base.text import UNKNOWN, watts_text
 from esnode.sdk.previews.effects import Effect, Load, LoadEffect, OtherBounds, SlowdownPreview
 from esnode.views.text.bars import ratio_bars
 from esnode.views.text.text import table
@@ -108,7 +108,7 @@ def _chart(loads: Sequence[LoadEffect]) -> str:
 def _cells(effect: Effect) -> tuple[str, str]:
     if effect.slowdown_ratio is None:
         return "unknown", UNKNOWN
-    return f"{effect.gpu_watts:,.0f} W", f"{effect.slowdown_ratio:.0%}"
+    return f"{watts_text(effect.gpu_watts)}", f"{effect.slowdown_ratio:.0%}"
 
 
 def _slowdown_cell(effect: LoadEffect) -> str:

@@ -5,6 +5,7 @@ Terms:
 - *Demand* is the power that a GPU would draw if it were not capped.
 """
 
+from esnode.base.text import watts_text
 from esnode.model.documents.power import DomainStatus, NodePowerStatus
 from esnode.views.text.text import one_line
 
@@ -43,9 +44,9 @@ def watt_holders(power: NodePowerStatus) -> str:
         if slot["node"] and slot is not own and (watts := slot["share_watts"]) is not None
     ]
     shares.sort(key=lambda share: -share[1])
-    named = [f"{name} ({watts:,} W)" for name, watts in shares[:_HOLDERS_MAX]]
+    named = [f"{name} ({watts_text(watts)})" for name, watts in shares[:_HOLDERS_MAX]]
     if rest := shares[_HOLDERS_MAX:]:
-        named.append(f"{len(rest)} more ({sum(watts for _, watts in rest):,} W)")
+        named.append(f"{len(rest)} more ({watts_text(sum(watts for _, watts in rest))})")
     holders = f" Its other watts are held by {', '.join(named)}." if named else ""
     bound = "the peak of " if power["cap"].get("is_peak_binding") else ""
     return one_line(f"Of its budgets, {bound}{domain['currency']} limits {node} most.{holders}")

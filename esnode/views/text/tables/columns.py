@@ -136,7 +136,7 @@ def _watts(name: str, *path: str, **options: Any) -> Column:
     def write(row: Row, units: Units) -> str:
         return quantity(
             find(row, *path),
-            lambda value: watts_text(value, units),
+            lambda value: watts_word(value, units),
             is_last_known=is_silent_row(row),
         )
 
@@ -150,7 +150,7 @@ def _watts(name: str, *path: str, **options: Any) -> Column:
     )
 
 
-def watts_text(value: float, units: Units) -> str:
+def watts_word(value: float, units: Units) -> str:
     """Format watts as one word, so that scripts can split rows. A fixed unit is left out."""
     return watts(value, units) + ("W" if units is Units.AUTO else "")
 
