@@ -1,7 +1,7 @@
 """esnode: one agent per node of a GPU rack, and no controller."""
 
-from esnode.base import shadowing as _shadowing
+from esnode.base import shadowing
 
-_shadowing.check_cluster_package()
+shadowing.check_cluster_package()
 
 __version__ = "0.13.0"

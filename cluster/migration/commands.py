@@ -15,7 +15,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.operator_records import OpaqueCommand, SignedRecord
-from cluster.migration import queue_rules as _queue_rules
+from cluster.migration import queue_rules
 from cluster.migration.ownership import read_epoch, read_job
 
 DRAIN = "work-drain"
@@ -62,7 +62,7 @@ class WorkloadCommands:
     """An error message for each unreadable record."""
     powered_off: Mapping[str, frozenset[NodeId]] = field(default_factory=dict)
     """By job, the nodes confirmed to be off: a reclaim is signed once for each such node."""
-    queue: _queue_rules.QueueRules = field(default_factory=_queue_rules.QueueRules)
+    queue: queue_rules.QueueRules = field(default_factory=queue_rules.QueueRules)
 
 
 def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
@@ -71,15 +71,15 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
     reclaimed: dict[str, Reclaim] = {}
     unread: list[str] = []
     powered_off: dict[str, frozenset[NodeId]] = {}
-    queue = _queue_rules.QueueRules()
-    kinds = (*KINDS, _queue_rules.KIND)
+    queue = queue_rules.QueueRules()
+    kinds = (*KINDS, queue_rules.KIND)
     for signed in records:
         statement = signed.record.statement
         if not isinstance(statement, OpaqueCommand) or statement.kind not in kinds:
             continue
         try:
-            if statement.kind == _queue_rules.KIND:
-                queue = queue.after(_queue_rules.decode_queue_change(statement.body))
+            if statement.kind == queue_rules.KIND:
+                queue = queue.after(queue_rules.decode_queue_change(statement.body))
                 continue
             command = decode_workload_command(statement.kind, statement.body)
         except Malformed as malformed:

@@ -66,16 +66,16 @@ SETTLE_SECONDS = 600.0
 class Event(StrEnum):
     """Events that trigger transitions."""
 
-    PLACE = "place"
+    RESERVED = "reserved"
     """The destination reserved room."""
-    NO = "no"
+    REFUSED = "refused"
     """The destination refused the request."""
-    DEAD = "dead"
+    STOPPED = "stopped"
     """All of the job's processes are confirmed to have exited."""
     STAGED = "staged"
-    KEPT = "kept"
+    PERSISTED = "persisted"
     """The requested write is durable."""
-    NOT_KEPT = "not kept"
+    NOT_PERSISTED = "not persisted"
     """The requested write failed."""
     ACCEPTED = "accepted"
     DECLINED = "declined"
@@ -88,25 +88,25 @@ class Event(StrEnum):
 
 
 TABLE: Mapping[tuple[MigrationStep, Event], MigrationStep] = {
-    (MigrationStep.RESERVING, Event.PLACE): MigrationStep.STOPPING,
-    (MigrationStep.RESERVING, Event.NO): MigrationStep.ABORTED,
+    (MigrationStep.RESERVING, Event.RESERVED): MigrationStep.STOPPING,
+    (MigrationStep.RESERVING, Event.REFUSED): MigrationStep.ABORTED,
     (MigrationStep.RESERVING, Event.LATE): MigrationStep.ABORTED,
     (MigrationStep.RESERVING, Event.DROPPED): MigrationStep.ABORTED,
-    (MigrationStep.STOPPING, Event.DEAD): MigrationStep.STAGING,
-    (MigrationStep.STOPPING, Event.NO): MigrationStep.ABORTED,
+    (MigrationStep.STOPPING, Event.STOPPED): MigrationStep.STAGING,
+    (MigrationStep.STOPPING, Event.REFUSED): MigrationStep.ABORTED,
     (MigrationStep.STOPPING, Event.LATE): MigrationStep.ABORTED,
     (MigrationStep.STOPPING, Event.DROPPED): MigrationStep.ABORTED,
     (MigrationStep.STAGING, Event.STAGED): MigrationStep.HANDING,
-    (MigrationStep.STAGING, Event.NO): MigrationStep.ABORTED,
+    (MigrationStep.STAGING, Event.REFUSED): MigrationStep.ABORTED,
     (MigrationStep.STAGING, Event.LATE): MigrationStep.ABORTED,
     (MigrationStep.STAGING, Event.DROPPED): MigrationStep.ABORTED,
-    (MigrationStep.HANDING, Event.KEPT): MigrationStep.COMMITTING,
-    (MigrationStep.HANDING, Event.NOT_KEPT): MigrationStep.ABORTED,
+    (MigrationStep.HANDING, Event.PERSISTED): MigrationStep.COMMITTING,
+    (MigrationStep.HANDING, Event.NOT_PERSISTED): MigrationStep.ABORTED,
     (MigrationStep.COMMITTING, Event.ACCEPTED): MigrationStep.RELEASING,
     (MigrationStep.COMMITTING, Event.SUPERSEDED): MigrationStep.RELEASING,
     (MigrationStep.COMMITTING, Event.DECLINED): MigrationStep.RETAKING,
-    (MigrationStep.RELEASING, Event.KEPT): MigrationStep.SETTLING,
-    (MigrationStep.RETAKING, Event.KEPT): MigrationStep.SETTLING,
+    (MigrationStep.RELEASING, Event.PERSISTED): MigrationStep.SETTLING,
+    (MigrationStep.RETAKING, Event.PERSISTED): MigrationStep.SETTLING,
     (MigrationStep.SETTLING, Event.DONE): MigrationStep.RELEASED,
     (MigrationStep.SETTLING, Event.LATE): MigrationStep.RELEASED,
 }
@@ -220,7 +220,7 @@ class MigrationSource:
             self.reason = _TIMEOUT_REASONS[self.step]
         if next_step is MigrationStep.SETTLING and self.step is MigrationStep.RETAKING:
             self._ends_as = MigrationStep.REOWNED
-        is_reservation_refused = self.step is MigrationStep.RESERVING and event is Event.NO
+        is_reservation_refused = self.step is MigrationStep.RESERVING and event is Event.REFUSED
 
         if next_step is MigrationStep.STAGING and self.checkpoint is None:
             next_step = MigrationStep.HANDING  # there is nothing to stage
@@ -342,12 +342,12 @@ class MigrationSource:
 
 
 _EVENTS: Mapping[type[Input], Event] = {
-    Reserved: Event.PLACE,
-    Refused: Event.NO,
-    JobStopped: Event.DEAD,
+    Reserved: Event.RESERVED,
+    Refused: Event.REFUSED,
+    JobStopped: Event.STOPPED,
     Staged: Event.STAGED,
-    WritePersisted: Event.KEPT,
-    PersistFailed: Event.NOT_KEPT,
+    WritePersisted: Event.PERSISTED,
+    PersistFailed: Event.NOT_PERSISTED,
     Accepted: Event.ACCEPTED,
     Declined: Event.DECLINED,
     Superseded: Event.SUPERSEDED,

@@ -16,7 +16,7 @@ import trio
 from cluster.status.conditions import Condition, ConditionDocument
 from esnode.agent.api.query_string import BadQuery, parse_query
 from esnode.agent.api.routes import aiops as aiops_api
-from esnode.agent.api.routes import minute_history as _minute_history
+from esnode.agent.api.routes import minute_history
 from esnode.agent.api.snapshot_cache import SnapshotCache
 from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.agent.controller import Controller
@@ -89,9 +89,9 @@ class Insights:
         self.recorder = _make_recorder(config, environment, cache)
         self.demand = _make_demand_recorder(config, state_folder, cache, power)
         self._minutes = _make_minute_recorder(config, state_folder, power)
-        self._minutes_api = _minute_history.MinuteHistoryApi(self._minutes, peers)
-        cluster.serve(_minute_history.SERIES, self._minutes_api.answer_series)
-        cluster.serve(_minute_history.HIGHEST_DRAWS, self._minutes_api.answer_highest)
+        self._minutes_api = minute_history.MinuteHistoryApi(self._minutes, peers)
+        cluster.serve(minute_history.SERIES, self._minutes_api.answer_series)
+        cluster.serve(minute_history.HIGHEST_DRAWS, self._minutes_api.answer_highest)
         self.pods = _make_pod_watch(config, environment)
         self._peers = peers
         self.receivers = _make_alert_receivers(config)

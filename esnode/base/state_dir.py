@@ -10,8 +10,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from cluster.base import reserve as _reserve
-from cluster.base import system
+from cluster.base import reserve, system
 from cluster.base.files import atomic_write
 
 LOCK_NAME = "agent.lock"
@@ -59,9 +58,9 @@ class StateDirectory:
                 f"another agent (pid {holder}) uses {path}; stop it, or choose a different "
                 "directory with --state-dir"
             ) from None
-        _reserve.register(path)
-        if reserve := _reserve.reserve_of(path):
-            reserve.make_room(_START_BYTES, _START_INODES)
+        reserve.register(path)
+        if disk_reserve := reserve.reserve_of(path):
+            disk_reserve.make_room(_START_BYTES, _START_INODES)
         with contextlib.suppress(OSError):  # the lock works without the PID (full disk)
             os.ftruncate(self._lock, 0)
             os.write(self._lock, f"{os.getpid()}\n".encode())
@@ -92,7 +91,7 @@ class StateDirectory:
         """Remove the address file and release the lock."""
         with contextlib.suppress(OSError):  # the folder may be gone, or read-only by now
             (self.path / ADDRESS_NAME).unlink()
-        _reserve.unregister(self.path)
+        reserve.unregister(self.path)
         os.close(self._lock)
 
 

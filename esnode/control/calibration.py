@@ -22,7 +22,7 @@ from esnode.base.state_file import StateFile
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.cluster.service import why_closed
 from esnode.jobs.manager import WorkloadManager
 from esnode.model.job_states import LIVE_PHASES
@@ -72,7 +72,7 @@ class Calibrator:
         self,
         power: PowerController,
         work: WorkloadManager,
-        peers: MigrationPeers,
+        peers: PeerAccess,
         executor: ActionExecutor,
         state_folder: Path,
     ) -> None:

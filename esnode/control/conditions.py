@@ -24,7 +24,7 @@ from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.gpu_recoveries import GpuRecoveries
 from esnode.control.hardware_conditions import braked_gpus
 from esnode.control.status_conditions import gpu_names
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.cluster.service import MOVING, why_closed
 from esnode.jobs.manager import WorkloadManager
 from esnode.model.codes import EventCode, EventMessage
@@ -84,7 +84,7 @@ class ConditionMonitor:
     migration policy calls `poll`, and the scheduler `unusable_gpus`.
     """
 
-    peers: MigrationPeers
+    peers: PeerAccess
     """The other nodes to which a job could move, and this node's drain state."""
     heat: ThermalMonitor
     power: PowerController

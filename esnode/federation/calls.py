@@ -8,7 +8,7 @@ from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import WORK, NodeId
 from esnode.federation import fanout
 from esnode.federation.codecs import Codec
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 
 if TYPE_CHECKING:
     from cluster.gossip.messages import Address
@@ -51,7 +51,7 @@ class Call(Generic[Request, Reply]):
         reply = handler(peer, request)
         return self.reply.frames(await reply if isawaitable(reply) else reply)
 
-    async def ask(self, peers: MigrationPeers, node: NodeId, request: Request) -> Reply:
+    async def ask(self, peers: PeerAccess, node: NodeId, request: Request) -> Reply:
         """Ask one peer. Raises `PeerRequestFailed`."""
         return await self._send(peers, node, self.request.encode(request))
 
@@ -66,7 +66,7 @@ class Call(Generic[Request, Reply]):
 
     async def ask_each(
         self,
-        peers: MigrationPeers,
+        peers: PeerAccess,
         nodes: Sequence[PeerNode],
         request: Request,
         *,
@@ -86,7 +86,7 @@ class Call(Generic[Request, Reply]):
 
     async def ask_all(
         self,
-        peers: MigrationPeers,
+        peers: PeerAccess,
         nodes: Sequence[PeerNode],
         request: Request,
         *,
@@ -100,7 +100,7 @@ class Call(Generic[Request, Reply]):
         results = await self.ask_each(peers, nodes, request, concurrency=concurrency)
         return fanout.replies_and_errors(peers, nodes, results)
 
-    async def _send(self, peers: MigrationPeers, node: NodeId, body: bytes) -> Reply:
+    async def _send(self, peers: PeerAccess, node: NodeId, body: bytes) -> Reply:
         data = await peers.ask(node, self.kind, body)
         try:
             return self.reply.decode(data)

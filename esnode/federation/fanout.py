@@ -6,7 +6,7 @@ from typing import TypeVar
 import trio
 
 from cluster.base.ids import NodeId
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 
 T = TypeVar("T")
 
@@ -58,7 +58,7 @@ async def ask_peers(
 
 
 def replies_and_errors(
-    cluster: MigrationPeers,
+    cluster: PeerAccess,
     peers: Sequence[PeerNode],
     results: Mapping[NodeId, T | PeerRequestFailed],
 ) -> tuple[list[tuple[PeerNode, T]], dict[str, str]]:
@@ -83,7 +83,7 @@ def by_name(peers: Sequence[PeerNode]) -> dict[str, list[PeerNode]]:
     return namesakes
 
 
-def unique_name(cluster: MigrationPeers, peer: PeerNode, peers: Sequence[PeerNode]) -> str:
+def unique_name(cluster: PeerAccess, peer: PeerNode, peers: Sequence[PeerNode]) -> str:
     """Return a peer's name, with its short ID if another node has the same name."""
     name = cluster.name_of(peer.node_id)
     is_shared = any(

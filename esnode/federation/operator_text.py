@@ -22,7 +22,7 @@ from cluster.identity.operator_records import (
     OperatorAdded,
     SignedRecord,
 )
-from cluster.migration import queue_rules as _queue_rules
+from cluster.migration import queue_rules
 from cluster.migration.cancellation import is_cancellation
 from cluster.migration.commands import KINDS as WORK_KINDS
 from cluster.migration.commands import Drain, Reclaim, decode_workload_command
@@ -112,7 +112,7 @@ def _describe_statement(signed: SignedRecord, name_of: NodeNameLookup) -> str:
             return _describe_power_command(kind, body, name_of)
         case OpaqueCommand(kind=kind, body=body) if kind in WORK_KINDS:
             return _describe_job_command(kind, body, name_of)
-        case OpaqueCommand(kind=_queue_rules.KIND, body=body):
+        case OpaqueCommand(kind=queue_rules.KIND, body=body):
             return _describe_queue_change(body)
         case OpaqueCommand(kind=kind, body=body) if kind == FREEZE_KIND:
             return _describe_freeze_command(body)
@@ -176,9 +176,9 @@ def _describe_power_command(kind: str, body: bytes, name_of: NodeNameLookup) -> 
 
 def _describe_queue_change(body: bytes) -> str:
     try:
-        change = _queue_rules.decode_queue_change(body)
+        change = queue_rules.decode_queue_change(body)
     except Malformed as error:
-        return f"malformed {_queue_rules.KIND}, ignored ({error})"
+        return f"malformed {queue_rules.KIND}, ignored ({error})"
     templates = {"gpu_count": "GPUs: {}", "priority": "priority: {}", "run_seconds": "seconds: {}"}
     limits = ["reset"] * change.is_reset + [
         templates[name].format("any" if value is None else f"{value:,}")

@@ -1,6 +1,6 @@
 """The agent's client for its peers. Do not cache results: membership can change.
 
-This module defines only the interface, `MigrationPeers`, through which job placement and migration
+This module defines only the interface, `PeerAccess`, through which job placement and migration
 see the cluster. An *ownership token* is a signed statement with which a node hands a job to
 another.
 """
@@ -52,7 +52,7 @@ class PeerNode:
     """Set if the node counts as running a release that is too old to be sent jobs."""
 
 
-class MigrationPeers(Protocol):
+class PeerAccess(Protocol):
     """Cluster membership, token signing and peer RPC."""
 
     def own(self) -> PeerNode | None:

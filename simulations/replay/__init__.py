@@ -7,14 +7,13 @@ from pathlib import Path
 
 from esnode.base.inputs.errors import BadDocument
 from simulations.driver import OK, USAGE, Parser, emit
-from simulations.replay import demand, node_faults, power_curves, serving, site, telemetry
-from simulations.replay import training as _training
+from simulations.replay import demand, node_faults, power_curves, serving, site, telemetry, training
 
 REPLAYS = {
     "demand": demand,
     "site": site,
     "serving": serving,
-    "training": _training,
+    "training": training,
     "power-curves": power_curves,
     "telemetry": telemetry,
     "node-faults": node_faults,
@@ -28,7 +27,7 @@ def main(arguments: Sequence[str]) -> int:
     commands = parser.add_subparsers(dest="name", required=True)
     for name, module in REPLAYS.items():
         command = commands.add_parser(name, help=(module.__doc__ or "").partition("\n")[0])
-        if module is _training:
+        if module is training:
             command.add_argument("file", type=Path, metavar="CASE.json", help="the GPUs and jobs")
         elif module is not serving:  # which reads several files, and names them in its errors
             command.add_argument("file", type=Path, metavar="FILE", help="CSV, plain or gzip")

@@ -14,13 +14,13 @@ import structlog
 
 from cluster.base import system
 from cluster.base.structs import dataclass
-from esnode.base import socket_access as _socket_access
+from esnode.base import socket_access
 from esnode.base.user_directory import UserLookupTimeout, run_user_lookup
 
 log = structlog.get_logger("esnode.control")
 
 NAME = "agent.sock"
-GROUP = _socket_access.GROUP
+GROUP = socket_access.GROUP
 _MODE = 0o660
 _BACKLOG = 32
 _CREDENTIALS = struct.Struct("=iII")
@@ -53,7 +53,7 @@ def open_control_socket(folder: Path) -> socket.socket:
         path.chmod(_MODE)
         with contextlib.suppress(KeyError, PermissionError):
             os.chown(path, -1, system.find_group(GROUP).gr_gid)
-        _socket_access.admit_job_users(path)
+        socket_access.admit_job_users(path)
         sock.listen(_BACKLOG)
         sock.setblocking(False)
     except OSError as error:

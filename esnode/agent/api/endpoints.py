@@ -52,7 +52,7 @@ from esnode.drivers.release import GpuReleaseManager
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
 from esnode.jobs.cluster.queries.forwarding import ForwardedRequests
-from esnode.jobs.cluster.service import MigrationService
+from esnode.jobs.cluster.service import ClusterJobService
 from esnode.jobs.manager import WorkloadManager
 from esnode.model.routes.migration import SCHEDULER
 from esnode.model.routes.route import Interface
@@ -84,7 +84,7 @@ class Endpoints:
     power: PowerController
     work: WorkloadManager
     executor: ActionExecutor
-    migration: MigrationService
+    migration: ClusterJobService
     events: EventWatch
     releasing: GpuReleaseManager
     audience: Audience

@@ -46,7 +46,7 @@ from esnode.jobs.cluster.recovery.ownership_wire import OWNERSHIP
 from esnode.jobs.cluster.recovery.reclaim import OwnershipMonitor
 from esnode.jobs.cluster.recovery.recovery import BACKUPS, RecoveryPlanner
 from esnode.jobs.cluster.recovery.stranded import STRANDED, answer_stranded
-from esnode.jobs.cluster.service import MigrationService, why_closed
+from esnode.jobs.cluster.service import ClusterJobService, why_closed
 from esnode.jobs.cluster.side import InCluster
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.admission import JobAdmission, LocalAccounts
@@ -82,7 +82,7 @@ def make_migration_service(
     state_folder: Path,
     emit: Callable[[str, JobId, str], None],
     monitor: ConditionMonitor | None = None,
-) -> MigrationService:
+) -> ClusterJobService:
     """Build the migration service, without I/O.
 
     The parts are built in this order: checkpoint transfer, the receiving side, ownership and
@@ -221,7 +221,7 @@ def make_migration_service(
         held_jobs=recovery.held_jobs,
         clock=boottime_seconds,
     )
-    migration = MigrationService(
+    migration = ClusterJobService(
         predecessors=predecessors,
         outbound=outbound,
         scheduler=scheduler,

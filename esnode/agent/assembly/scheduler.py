@@ -16,7 +16,7 @@ from esnode.control.schedulers.dependencies import SchedulerDependencies
 from esnode.control.schedulers.model import Backend
 from esnode.control.schedulers.service import SchedulerService
 from esnode.federation.service import ClusterService
-from esnode.jobs.cluster.service import MigrationService
+from esnode.jobs.cluster.service import ClusterJobService
 from esnode.power.node.controller import PowerController
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ def make_scheduler(
     executor: ActionExecutor,
     heat: ThermalMonitor,
     power: PowerController,
-    migration: MigrationService,
+    migration: ClusterJobService,
     cluster: ClusterService,
     pods: "PodWatch | None",
     emit: Callable[[str], None],

@@ -8,7 +8,6 @@ from esnode.model.documents.jobs import ListedJobRow
 from esnode.model.job_states import JobState, Phase
 from esnode.model.readings.clock_causes import HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Units
-from esnode.views.text.jobs.causes import limit_source_text
 from esnode.views.text.jobs.queue import (
     position_text,
     queue_columns,
@@ -16,6 +15,7 @@ from esnode.views.text.jobs.queue import (
     with_time_left,
 )
 from esnode.views.text.jobs.table import SHORT, cluster_job_columns
+from esnode.views.text.power.cause import limit_source_text
 from esnode.views.text.tables.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import one_line, table
 

@@ -43,7 +43,7 @@ from esnode.views.text.power.node_power import (
 from esnode.views.text.power.states import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.views.text.power.verdict import coverage_lines, power_text, work_lines
 from esnode.views.text.tables import fields
-from esnode.views.text.tables.columns import ALWAYS, Column, watts_text
+from esnode.views.text.tables.columns import ALWAYS, Column, watts_word
 from esnode.views.text.tables.rows import RowT
 from esnode.views.text.tables.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import at_width
@@ -312,7 +312,7 @@ def _watts_column(name: str, field: fields.Field[RowT], *, keeps: int) -> Column
 
     def write(row: RowT, units: Units) -> str:
         amount = figure(column.read(row))
-        return UNKNOWN if amount is None else watts_text(amount, units)
+        return UNKNOWN if amount is None else watts_word(amount, units)
 
     return replace(column, write=write)
 

@@ -22,7 +22,7 @@ from typing import Any
 import click
 
 from esnode.cli.power.load_command import running
-from esnode.power.calibration import torch_load as _torch_load
+from esnode.power.calibration import torch_load
 from esnode.power.calibration.readings import DISK, EXIT
 
 STEP = re.compile(rb"step (\d{1,6}(?:\.\d+)?(?:e-\d\d?)?)(?: ([a-z0-9-]{1,20}))?\s*")
@@ -37,7 +37,7 @@ def shipped_load() -> tuple[str, ...]:
     probe = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('torch'))"
     for python in filter(None, (shutil.which("python3"), sys.executable)):
         if subprocess.run([python, "-c", probe], capture_output=True, check=False).returncode == 0:
-            return python, _torch_load.__file__
+            return python, torch_load.__file__
     raise click.UsageError(
         "the built-in load needs PyTorch, which python3 lacks. Activate an environment that has "
         'it; with sudo, keep it with `sudo env "PATH=$PATH" esnode ...`. Or give your own load '
@@ -51,7 +51,7 @@ def parse_step(line: bytes) -> tuple[float, str] | None:
     if not match or not float(match[1]):
         return None
     mode = (match[2] or b"").decode()
-    return (float(match[1]), mode) if mode in ("", *_torch_load.MODES) else None
+    return (float(match[1]), mode) if mode in ("", *torch_load.MODES) else None
 
 
 class SteeredLoad:

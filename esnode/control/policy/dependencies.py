@@ -8,7 +8,7 @@ from cluster.base.structs import dataclass
 from esnode.config import Config
 from esnode.control.executor import ActionExecutor
 from esnode.federation.service import ClusterService
-from esnode.jobs.cluster.service import MigrationService
+from esnode.jobs.cluster.service import ClusterJobService
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.placement.learned_curves import LearnedCurves
 from esnode.power.node.controller import PowerController
@@ -32,7 +32,7 @@ class PolicyDependencies:
     """Applies the guardrails to actions, and writes the audit log."""
     power: PowerController
     jobs: WorkloadManager
-    migration: MigrationService
+    migration: ClusterJobService
     cluster: ClusterService
     risk_scores: Callable[[], Mapping[str, float]]
     """From 0 to 100, by GPU UUID."""

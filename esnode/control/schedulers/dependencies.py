@@ -17,7 +17,7 @@ from esnode.control.guardrails.types import (
     Ticket,
 )
 from esnode.control.schedulers.model import Backend, SchedulerError
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.cluster.evacuation.evictions import Evictions
 
 
@@ -34,7 +34,7 @@ class SchedulerDependencies:
     """Applies the *guardrails*: each controller's mode, rate limit and pause."""
     monitor: ConditionMonitor
     """Reports failing and hot GPUs, and power shortages."""
-    peers: MigrationPeers
+    peers: PeerAccess
     """The other nodes of the cluster."""
     emit: Callable[[str], None]
     """Publishes an event."""

@@ -18,7 +18,7 @@ from esnode.control.schedulers.decisions import drain_limit
 from esnode.control.schedulers.model import SchedulerError
 from esnode.federation.calls import Call
 from esnode.federation.codecs import NOTHING, as_json
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 
 SAMPLE_SIZE = 32
 
@@ -38,7 +38,7 @@ SCHEDULER_NODE = Call("scheduler-node/1", NOTHING, as_json(NodeReport))
 class RackCoordinator:
     """Asks other agents before this one takes capacity away."""
 
-    def __init__(self, peers: MigrationPeers, ratio: float) -> None:
+    def __init__(self, peers: PeerAccess, ratio: float) -> None:
         self._peers = peers
         self._ratio = ratio
         self.is_claiming = False

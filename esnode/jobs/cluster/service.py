@@ -15,7 +15,7 @@ from cluster.base.structs import dataclass
 from cluster.migration.destination import InboundReservation
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.inputs.names import fold_name
-from esnode.federation.peers import MigrationPeers, PeerNode
+from esnode.federation.peers import PeerAccess, PeerNode
 from esnode.jobs.cluster.evacuation.blocked import BlockedJobs
 from esnode.jobs.cluster.evacuation.drain_plan import SchedulerPlan
 from esnode.jobs.cluster.evacuation.evacuation import Evacuator
@@ -56,7 +56,7 @@ MOVING = ConditionKind.MOVING.value
 DRAINING_PREFIX = "the node is being drained: "
 
 
-def drain_reason_of(peers: MigrationPeers) -> str:
+def drain_reason_of(peers: PeerAccess) -> str:
     """Return the reason that an operator gave for draining this node; empty if not drained."""
     local_node = peers.own()
     return (
@@ -64,15 +64,15 @@ def drain_reason_of(peers: MigrationPeers) -> str:
     )
 
 
-def why_closed(peers: MigrationPeers) -> str:
+def why_closed(peers: PeerAccess) -> str:
     """Return why this node accepts no new jobs; empty if it does."""
     reason = drain_reason_of(peers)
     return reason and DRAINING_PREFIX + reason
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class MigrationService:
-    """Runs a node's migration components, and is the API's way to them.
+class ClusterJobService:
+    """Runs the job components that involve other nodes, and is the API's way to them.
 
     - `scheduler` places queued jobs on other nodes, and `evacuator` moves jobs off this one.
     - `handover` passes the queued jobs of a drained node to other nodes' queues.
@@ -102,7 +102,7 @@ class MigrationService:
     exchange: QueueExchange
     predecessors: PredecessorWatch
     handover: QueueHandover
-    peers: MigrationPeers
+    peers: PeerAccess
     is_sending: bool
     """Whether queued jobs are automatically scheduled on other nodes."""
     is_used_by_scheduler: Callable[[], bool] = lambda: False

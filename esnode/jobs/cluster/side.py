@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from cluster.migration.queue_rules import QueueRules
 from esnode.jobs.cluster.queue.checkpoint_users import CheckpointUsers
-from esnode.jobs.cluster.service import MigrationService, why_closed
+from esnode.jobs.cluster.service import ClusterJobService, why_closed
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.spec import JobSpec
@@ -19,7 +19,7 @@ class InCluster:
 
     def __init__(
         self,
-        service: MigrationService,
+        service: ClusterJobService,
         checkpoint_users: CheckpointUsers,
         find_excluded_gpus: Callable[[], Mapping[str, str]],
     ) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from cluster.base.rows import printable
 from cluster.status.model import JobCounts
-from esnode.jobs.cluster.service import MigrationService
+from esnode.jobs.cluster.service import ClusterJobService
 from esnode.jobs.inventory.workloads import Workload
 from esnode.jobs.manager import WorkloadManager
 from esnode.model.job_states import OWNED_PHASES, Phase
@@ -20,7 +20,7 @@ from esnode.telemetry.metrics.model import JobStats
 STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)
 
 
-def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCounts:
+def count_for_rack(workloads: WorkloadManager, moves: ClusterJobService) -> JobCounts:
     """Count each of this node's jobs once; counts are unknown until the journal is loaded."""
     if workloads.error:
         return JobCounts()
@@ -39,7 +39,7 @@ def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCo
     return JobCounts(running=running, migrating=migrating, held=held, queued=queued)
 
 
-def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
+def count_jobs(workloads: WorkloadManager, moves: ClusterJobService) -> JobStats:
     """Collect job and migration metrics."""
     counts = Counter(job.phase for job in workloads.job_table)
 

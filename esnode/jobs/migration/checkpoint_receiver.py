@@ -28,7 +28,7 @@ from cluster.migration.messages import Stage
 from esnode.base.expiry_file import StoredExpiryClock
 from esnode.federation.calls import Call
 from esnode.federation.codecs import FRAMES, as_row
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.checkpoints.blocking import DiskThreadPool
 from esnode.jobs.migration.checkpoints.cleanup import remove_folders
@@ -123,7 +123,7 @@ CHECKPOINT = Call("checkpoint", as_row(CHECKPOINT_REQUEST), FRAMES)
 
 @dataclass(slots=True, eq=False)
 class _PeerTransport:
-    peers: MigrationPeers
+    peers: PeerAccess
     source: NodeId
 
     async def ask(self, question: CheckpointRequest) -> tuple[bytes, ...]:
@@ -146,7 +146,7 @@ class CheckpointReceiver:
     """
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     staging: StagingArea
     threads: DiskThreadPool
     clock: Callable[[], float]

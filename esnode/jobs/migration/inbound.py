@@ -40,7 +40,7 @@ from cluster.migration.messages import (
     Stage,
 )
 from esnode.base.beat import next_snapshot
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.admission import JobAdmission
 from esnode.jobs.migration.ownership import record_of
@@ -62,7 +62,7 @@ class InboundMigrations:
     """This node's jobs, their journal and the latest telemetry."""
     scheduler: LocalScheduler
     """Allocates this node's GPUs."""
-    peers: MigrationPeers
+    peers: PeerAccess
     """The other nodes of the cluster."""
     arrivals: MigrationDestination
     """The protocol's state machine, which holds the reservations."""

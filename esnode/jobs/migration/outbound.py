@@ -45,7 +45,7 @@ from cluster.migration.messages import (
 )
 from esnode.federation.calls import Call
 from esnode.federation.codecs import Codec
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.job_wire import with_history
@@ -82,7 +82,7 @@ class MigrationDependencies:
     """The dependencies of an outbound migration."""
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     checkpoint_of: "CheckpointProvider"

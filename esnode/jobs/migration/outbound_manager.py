@@ -19,7 +19,7 @@ from cluster.base.ids import NodeId
 from cluster.migration.causes import Cause
 from cluster.migration.effects import MigrationPlan, MigrationStep
 from esnode.base.user_checks import check_user_files, files_deadline
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.checkpoint_receiver import (
@@ -113,7 +113,7 @@ class OutboundManager:
     """
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     checkpoint_of: CheckpointProvider

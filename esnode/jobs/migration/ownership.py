@@ -28,7 +28,7 @@ from cluster.migration.ownership import (
     digest_of,
     read_ownership_token,
 )
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.migration.job_wire import JobTooLarge, decode_job, encode_job
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
@@ -80,7 +80,7 @@ def ownership_of(job: Job | None) -> JobOwnership | None:
 class JournalOwnership:
     """Looks up job ownership in the journal and the operator log."""
 
-    def __init__(self, job_table: Callable[[], JobTable], peers: MigrationPeers) -> None:
+    def __init__(self, job_table: Callable[[], JobTable], peers: PeerAccess) -> None:
         self._job_table = job_table
         self._peers = peers
 

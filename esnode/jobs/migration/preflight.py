@@ -18,7 +18,7 @@ from cluster.migration.messages import REASON_CHARACTERS_MAX
 from esnode.base.user_checks import files_deadline
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 from esnode.jobs.migration.admission import FILES_SECONDS, JobAdmission
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, escape_name
 from esnode.jobs.migration.checkpoints.flushing import SYNC_SECONDS
@@ -67,7 +67,7 @@ PREFLIGHT = Call("job-preflight/1", as_json(Request), as_json(Response))
 class PreflightClient:
     """The source's side. A check raises `CheckpointRefused`."""
 
-    def __init__(self, peers: MigrationPeers) -> None:
+    def __init__(self, peers: PeerAccess) -> None:
         self._peers = peers
         self._probes = trio.CapacityLimiter(PROBES_MAX)
 

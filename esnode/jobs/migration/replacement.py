@@ -26,7 +26,7 @@ from cluster.migration.ownership import JOB_ID, read_job
 from esnode.base.beat import next_snapshot
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_row
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.replicas import (
@@ -133,7 +133,7 @@ class Replacer:
     """
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     copies: ReplacementJobs
     is_leaving: Callable[[JobId], bool]
     """Whether a job is migrating."""

@@ -22,7 +22,7 @@ from esnode.jobs.hook.esnode_hook.process_roles import ProcessRoles, is_log_filt
 from esnode.jobs.hook.esnode_hook.process_tree import ProcessSet, descendants, start_ticks
 from esnode.jobs.hook.esnode_hook.stop_order import StopOrder, order_in_job
 from esnode.jobs.hook.esnode_hook.stop_sequence import POLL_SECONDS, StopSequence
-from esnode.jobs.supervisor import requests as _requests
+from esnode.jobs.supervisor import requests
 from esnode.jobs.supervisor.abandoned import describe_abandoned, process_name
 from esnode.jobs.supervisor.attempt import (
     STEPS_WITH_PROCESSES,
@@ -104,9 +104,9 @@ class JobSupervisor:
         self.launch = launch
         # These two are too large for every supervisor, so only the jobs that need them load them.
         if launch.get("resume"):
-            from esnode.jobs.supervisor import resume as _resume  # noqa: F401  # for `exec_job`
+            from esnode.jobs.supervisor import resume  # noqa: F401  # for `exec_job`
         if launch.get("files"):
-            from esnode.jobs.supervisor import submitted_files as _submitted_files  # noqa: F401  # likewise
+            from esnode.jobs.supervisor import submitted_files  # noqa: F401  # likewise
         self.epoch = int(launch["epoch"])
         self.attempt = Attempt()
         self.output = RotatingLog(launch)
@@ -314,18 +314,16 @@ class JobSupervisor:
         self.handle(Event.TIMER)
 
     def _follow_time_limit(self) -> None:
-        seconds = _requests.stop_after_seconds(self.launch)
+        seconds = requests.stop_after_seconds(self.launch)
         if seconds != self._stop_after_seconds:
             self._stop_after_seconds = seconds
             self.time_up_at = None if seconds is None else self._launched_at + seconds
 
     def _start_sessions(self) -> None:
         """Fork a process for each `job exec`, so that no session can block or crash this loop."""
-        while (
-            self.attempt.step is Step.RUNNING and len(self._session_pids) < _requests.SESSIONS_MAX
-        ):
+        while self.attempt.step is Step.RUNNING and len(self._session_pids) < requests.SESSIONS_MAX:
             try:
-                if (request := _requests.take_session()) is None:
+                if (request := requests.take_session()) is None:
                     return
                 self._session_pids.add(_fork_session(self.launch, self.cgroup, *request))
             except OSError:  # the client reports a session that does not open

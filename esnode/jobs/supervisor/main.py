@@ -26,7 +26,7 @@ for _ in "supervisor", "jobs", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
-from esnode.jobs.supervisor import socket_directory as _socket_directory  # noqa: E402  # needs the path
+from esnode.jobs.supervisor import socket_directory  # noqa: E402  # needs the path
 from esnode.jobs.supervisor.launch_file import LAUNCH_SCHEMA, Launch  # noqa: E402  # needs the path
 from esnode.jobs.supervisor.loop import JobSupervisor, read_fence  # noqa: E402  # needs the path
 
@@ -78,7 +78,7 @@ def main(arguments: list[str]) -> int:
     detach()
     supervisor.run()
     for directory in launch.get("socket_directories", ()):  # the agent may never return
-        _socket_directory.remove_directory(directory, launch["uid"])
+        socket_directory.remove_directory(directory, launch["uid"])
     return 0
 
 

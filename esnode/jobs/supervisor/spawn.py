@@ -37,9 +37,9 @@ def exec_job(launch: Launch, cgroup: Cgroup, output: int, error_fd: int) -> NoRe
         step = "setting CPU affinity and standard streams"
         _set_up_process(launch, output)
         if launch.get("resume"):
-            from esnode.jobs.supervisor import resume as _resume  # the supervisor has imported it
+            from esnode.jobs.supervisor import resume  # the supervisor has imported it
 
-            record = _open_record(_resume.ADDED_FILE)
+            record = _open_record(resume.ADDED_FILE)
         files_notes = b""
         if launch.get("files"):
             from esnode.jobs.supervisor import submitted_files  # likewise
@@ -56,7 +56,7 @@ def exec_job(launch: Launch, cgroup: Cgroup, output: int, error_fd: int) -> NoRe
             step = launch["log_copy"]
             _copy_output_to(launch["log_copy"], launch["environment"])
         if launch.get("resume"):
-            _resume.add_arguments(launch, record)
+            resume.add_arguments(launch, record)
         with contextlib.suppress(OSError):
             os.write(2, files_notes)
         step = launch["argv"][0]

@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterator
 from esnode.model.readings.hardware import ClockReading, MemoryErrorsReading, RdmaPortReading
 from esnode.model.readings.host import CPU_MODES, BlockDeviceReading, CpuReading, FilesystemReading
 from esnode.model.readings.snapshot import Snapshot
-from esnode.telemetry.metrics.alias_rows import Read
-from esnode.telemetry.metrics.alias_rows import node_row as _row
+from esnode.telemetry.metrics.alias_rows import Read, node_row
 from esnode.telemetry.metrics.model import Metric, Sample, Value, each, one
 
 MEMORY_SIZES = (
@@ -119,29 +118,29 @@ def _vmstat(attribute: str) -> Read:
 
 
 _CPU = (
-    _row("cpu_seconds_total", _cpu_seconds(dict(enumerate(CPU_MODES[:8]))), "cpu_seconds_total", group="cpu", labels=("cpu", "mode")),
-    _row("cpu_guest_seconds_total", _cpu_seconds({8: "user", 9: "nice"}), "cpu_seconds_total", group="cpu", labels=("cpu", "mode")),
-    _row("load1", _cpu(lambda c: c.load1), "cpu_load1", group="cpu"),
-    _row("load5", _cpu(lambda c: c.load5), "cpu_load5", group="cpu"),
-    _row("load15", _cpu(lambda c: c.load15), "cpu_load15", group="cpu"),
-    _row("boot_time_seconds", _cpu(lambda c: c.boot_time_seconds), "boot_time_seconds", group="cpu"),
-    _row("intr_total", _cpu(lambda c: c.interrupts_total), "cpu_interrupts_total", group="cpu"),
-    _row("context_switches_total", _cpu(lambda c: c.context_switches_total), "cpu_context_switches_total", group="cpu"),
-    _row("forks_total", _cpu(lambda c: c.forks_total), "cpu_forks_total", group="cpu"),
-    _row("procs_running", _cpu(lambda c: c.processes_running), "cpu_processes_running", group="cpu"),
-    _row("procs_blocked", _cpu(lambda c: c.processes_blocked), "cpu_processes_blocked", group="cpu"),
-    *(_row(f"pressure_{name}_seconds_total", _pressure(key), "pressure_stalled_seconds_total", group="cpu") for key, name in _PRESSURE.items()),
+    node_row("cpu_seconds_total", _cpu_seconds(dict(enumerate(CPU_MODES[:8]))), "cpu_seconds_total", group="cpu", labels=("cpu", "mode")),
+    node_row("cpu_guest_seconds_total", _cpu_seconds({8: "user", 9: "nice"}), "cpu_seconds_total", group="cpu", labels=("cpu", "mode")),
+    node_row("load1", _cpu(lambda c: c.load1), "cpu_load1", group="cpu"),
+    node_row("load5", _cpu(lambda c: c.load5), "cpu_load5", group="cpu"),
+    node_row("load15", _cpu(lambda c: c.load15), "cpu_load15", group="cpu"),
+    node_row("boot_time_seconds", _cpu(lambda c: c.boot_time_seconds), "boot_time_seconds", group="cpu"),
+    node_row("intr_total", _cpu(lambda c: c.interrupts_total), "cpu_interrupts_total", group="cpu"),
+    node_row("context_switches_total", _cpu(lambda c: c.context_switches_total), "cpu_context_switches_total", group="cpu"),
+    node_row("forks_total", _cpu(lambda c: c.forks_total), "cpu_forks_total", group="cpu"),
+    node_row("procs_running", _cpu(lambda c: c.processes_running), "cpu_processes_running", group="cpu"),
+    node_row("procs_blocked", _cpu(lambda c: c.processes_blocked), "cpu_processes_blocked", group="cpu"),
+    *(node_row(f"pressure_{name}_seconds_total", _pressure(key), "pressure_stalled_seconds_total", group="cpu") for key, name in _PRESSURE.items()),
 )  # fmt: skip
 
 _MEMORY_ROWS = (
-    *(_row(f"memory_{name.replace('(', '_').rstrip(')')}_bytes", _named(name, "sizes", "memory"), group="memory") for name in MEMORY_SIZES),
-    _row("vmstat_pgpgin", _paged("page_in_bytes_total"), "memory_page_in_bytes_total", group="memory", kind="untyped"),
-    _row("vmstat_pgpgout", _paged("page_out_bytes_total"), "memory_page_out_bytes_total", group="memory", kind="untyped"),
-    _row("vmstat_pswpin", _vmstat("swap_in_pages_total"), "swap_in_pages_total", group="memory", kind="untyped"),
-    _row("vmstat_pswpout", _vmstat("swap_out_pages_total"), "swap_out_pages_total", group="memory", kind="untyped"),
-    _row("vmstat_pgfault", _vmstat("page_faults_total"), "memory_page_faults_total", group="memory", kind="untyped"),
-    _row("vmstat_pgmajfault", _vmstat("major_page_faults_total"), "memory_major_page_faults_total", group="memory", kind="untyped"),
-    _row("vmstat_oom_kill", _vmstat("oom_kills_total"), "memory_oom_kills_total", group="memory", kind="untyped"),
+    *(node_row(f"memory_{name.replace('(', '_').rstrip(')')}_bytes", _named(name, "sizes", "memory"), group="memory") for name in MEMORY_SIZES),
+    node_row("vmstat_pgpgin", _paged("page_in_bytes_total"), "memory_page_in_bytes_total", group="memory", kind="untyped"),
+    node_row("vmstat_pgpgout", _paged("page_out_bytes_total"), "memory_page_out_bytes_total", group="memory", kind="untyped"),
+    node_row("vmstat_pswpin", _vmstat("swap_in_pages_total"), "swap_in_pages_total", group="memory", kind="untyped"),
+    node_row("vmstat_pswpout", _vmstat("swap_out_pages_total"), "swap_out_pages_total", group="memory", kind="untyped"),
+    node_row("vmstat_pgfault", _vmstat("page_faults_total"), "memory_page_faults_total", group="memory", kind="untyped"),
+    node_row("vmstat_pgmajfault", _vmstat("major_page_faults_total"), "memory_major_page_faults_total", group="memory", kind="untyped"),
+    node_row("vmstat_oom_kill", _vmstat("oom_kills_total"), "memory_oom_kills_total", group="memory", kind="untyped"),
 )  # fmt: skip
 
 
@@ -188,7 +187,7 @@ def _softnet(attribute: str) -> Read:
 
 
 _DISK = tuple(
-    _row(f"disk_{name}", _disk(get), successor, group="disk", labels=("device",))
+    node_row(f"disk_{name}", _disk(get), successor, group="disk", labels=("device",))
     for name, get, successor in (
         ("reads_completed_total", lambda d: d.reads_completed_total, "disk_reads_completed_total"),
         ("reads_merged_total", lambda d: d.reads_merged_total, "disk_reads_merged_total"),
@@ -211,7 +210,7 @@ _DISK = tuple(
 )  # fmt: skip
 
 _FILESYSTEM = tuple(
-    _row(f"filesystem_{name}", _filesystem(get), successor, group="filesystem", labels=("device", "fstype", "mountpoint"))
+    node_row(f"filesystem_{name}", _filesystem(get), successor, group="filesystem", labels=("device", "fstype", "mountpoint"))
     for name, get, successor in (
         ("size_bytes", lambda f: f.size_bytes, "filesystem_size_bytes"),
         ("free_bytes", lambda f: f.free_bytes, "filesystem_free_bytes"),
@@ -223,15 +222,15 @@ _FILESYSTEM = tuple(
 )  # fmt: skip
 
 _NETWORK = (
-    *(_row(f"network_receive_{name}_total", _column(at), group="network", labels=("device",)) for at, name in enumerate(_RECEIVED)),
-    *(_row(f"network_transmit_{name}_total", _column(at), group="network", labels=("device",)) for at, name in enumerate(_SENT, start=8)),
-    _row("network_up", _interface("is_up"), "network_up", group="network", labels=("device",)),
-    _row("network_mtu_bytes", _interface("mtu_bytes"), "network_mtu_bytes", group="network", labels=("device",)),
-    _row("network_speed_bytes", _interface("speed_bytes_per_second"), "network_speed_bytes_per_second", group="network", labels=("device",)),
-    *(_row(f"netstat_{name}", _named(name, "protocols", "network"), group="network", kind="gauge" if name in _NETSTAT_GAUGES else "untyped") for name in PROTOCOL_COUNTERS),
-    _row("softnet_processed_total", _softnet("processed_total"), "softnet_processed_total", group="network", labels=("cpu",)),
-    _row("softnet_dropped_total", _softnet("dropped_total"), "softnet_dropped_total", group="network", labels=("cpu",)),
-    _row("softnet_times_squeezed_total", _softnet("squeezed_total"), "softnet_squeezed_total", group="network", labels=("cpu",)),
+    *(node_row(f"network_receive_{name}_total", _column(at), group="network", labels=("device",)) for at, name in enumerate(_RECEIVED)),
+    *(node_row(f"network_transmit_{name}_total", _column(at), group="network", labels=("device",)) for at, name in enumerate(_SENT, start=8)),
+    node_row("network_up", _interface("is_up"), "network_up", group="network", labels=("device",)),
+    node_row("network_mtu_bytes", _interface("mtu_bytes"), "network_mtu_bytes", group="network", labels=("device",)),
+    node_row("network_speed_bytes", _interface("speed_bytes_per_second"), "network_speed_bytes_per_second", group="network", labels=("device",)),
+    *(node_row(f"netstat_{name}", _named(name, "protocols", "network"), group="network", kind="gauge" if name in _NETSTAT_GAUGES else "untyped") for name in PROTOCOL_COUNTERS),
+    node_row("softnet_processed_total", _softnet("processed_total"), "softnet_processed_total", group="network", labels=("cpu",)),
+    node_row("softnet_dropped_total", _softnet("dropped_total"), "softnet_dropped_total", group="network", labels=("cpu",)),
+    node_row("softnet_times_squeezed_total", _softnet("squeezed_total"), "softnet_squeezed_total", group="network", labels=("cpu",)),
 )  # fmt: skip
 
 
@@ -352,48 +351,48 @@ def _durations(snapshot: Snapshot) -> Iterator[Sample]:
 
 
 _MACHINE = (
-    _row("uname_info", each(_uname), "kernel_info", group="hardware", labels=("domainname", "machine", "nodename", "release", "sysname", "version")),
-    _row("edac_correctable_errors_total", _edac(lambda e: e.corrected_errors_total, is_by_row=False), "edac_errors_total", group="hardware", labels=("controller",)),
-    _row("edac_uncorrectable_errors_total", _edac(lambda e: e.uncorrected_errors_total, is_by_row=False), "edac_errors_total", group="hardware", labels=("controller",)),
-    _row("edac_csrow_correctable_errors_total", _edac(lambda e: e.corrected_errors_total, is_by_row=True), "edac_row_errors_total", group="hardware", labels=("controller", "csrow")),
-    _row("edac_csrow_uncorrectable_errors_total", _edac(lambda e: e.uncorrected_errors_total, is_by_row=True), "edac_row_errors_total", group="hardware", labels=("controller", "csrow")),
-    _row("nvme_info", each(_drives), "nvme_info", group="hardware", labels=("device", "firmware_revision", "model", "serial", "state")),
-    _row("hwmon_chip_names", each(_chips), "hwmon_chip_info", group="hardware", labels=("chip", "chip_name")),
-    _row("hwmon_sensor_label", each(_sensor_labels), "hwmon_temperature_celsius", group="hardware", labels=("chip", "label", "sensor")),
-    _row("hwmon_temp_celsius", _temperatures("temperature_celsius"), "hwmon_temperature_celsius", group="hardware", labels=("chip", "sensor")),
-    _row("hwmon_temp_crit_celsius", _temperatures("critical_celsius"), group="hardware", labels=("chip", "sensor")),
-    _row("hwmon_fan_rpm", each(_fans), "hwmon_fan_speed_rpm", group="hardware", labels=("chip", "sensor")),
-    _row("hwmon_power_watt", _power(is_average=False), "hwmon_power_watts", group="power", labels=("chip", "sensor")),
-    _row("hwmon_power_average_watt", _power(is_average=True), "hwmon_power_watts", group="power", labels=("chip", "sensor")),
-    *(_row(f"rapl_{zone}_joules_total", _rapl(zone), "cpu_rapl_energy_joules_total", group="power", labels=("index", "path")) for zone in _RAPL_ZONES),
+    node_row("uname_info", each(_uname), "kernel_info", group="hardware", labels=("domainname", "machine", "nodename", "release", "sysname", "version")),
+    node_row("edac_correctable_errors_total", _edac(lambda e: e.corrected_errors_total, is_by_row=False), "edac_errors_total", group="hardware", labels=("controller",)),
+    node_row("edac_uncorrectable_errors_total", _edac(lambda e: e.uncorrected_errors_total, is_by_row=False), "edac_errors_total", group="hardware", labels=("controller",)),
+    node_row("edac_csrow_correctable_errors_total", _edac(lambda e: e.corrected_errors_total, is_by_row=True), "edac_row_errors_total", group="hardware", labels=("controller", "csrow")),
+    node_row("edac_csrow_uncorrectable_errors_total", _edac(lambda e: e.uncorrected_errors_total, is_by_row=True), "edac_row_errors_total", group="hardware", labels=("controller", "csrow")),
+    node_row("nvme_info", each(_drives), "nvme_info", group="hardware", labels=("device", "firmware_revision", "model", "serial", "state")),
+    node_row("hwmon_chip_names", each(_chips), "hwmon_chip_info", group="hardware", labels=("chip", "chip_name")),
+    node_row("hwmon_sensor_label", each(_sensor_labels), "hwmon_temperature_celsius", group="hardware", labels=("chip", "label", "sensor")),
+    node_row("hwmon_temp_celsius", _temperatures("temperature_celsius"), "hwmon_temperature_celsius", group="hardware", labels=("chip", "sensor")),
+    node_row("hwmon_temp_crit_celsius", _temperatures("critical_celsius"), group="hardware", labels=("chip", "sensor")),
+    node_row("hwmon_fan_rpm", each(_fans), "hwmon_fan_speed_rpm", group="hardware", labels=("chip", "sensor")),
+    node_row("hwmon_power_watt", _power(is_average=False), "hwmon_power_watts", group="power", labels=("chip", "sensor")),
+    node_row("hwmon_power_average_watt", _power(is_average=True), "hwmon_power_watts", group="power", labels=("chip", "sensor")),
+    *(node_row(f"rapl_{zone}_joules_total", _rapl(zone), "cpu_rapl_energy_joules_total", group="power", labels=("index", "path")) for zone in _RAPL_ZONES),
 )  # fmt: skip
 
 _RDMA = (
-    _row("infiniband_info", each(_adapters), "rdma_info", group="rdma", labels=("board_id", "device", "firmware_version", "hca_type")),
-    _row("infiniband_state_id", _port(lambda p: p.state_number), "rdma_up", group="rdma", labels=("device", "port")),
-    _row("infiniband_physical_state_id", _port(lambda p: p.physical_state_number), "rdma_up", group="rdma", labels=("device", "port")),
-    _row("infiniband_rate_bytes_per_second", _port(lambda p: p.rate_bytes_per_second), "rdma_rate_bytes_per_second", group="rdma", labels=("device", "port")),
-    _row("infiniband_port_data_received_bytes_total", _port_counter("port_rcv_data", 4), "rdma_rx_bytes_total", group="rdma", labels=("device", "port")),
-    _row("infiniband_port_data_transmitted_bytes_total", _port_counter("port_xmit_data", 4), "rdma_tx_bytes_total", group="rdma", labels=("device", "port")),
-    *(_row(f"infiniband_{name}", _port_counter(file), group="rdma", labels=("device", "port")) for name, file in PORT_COUNTERS.items()),
+    node_row("infiniband_info", each(_adapters), "rdma_info", group="rdma", labels=("board_id", "device", "firmware_version", "hca_type")),
+    node_row("infiniband_state_id", _port(lambda p: p.state_number), "rdma_up", group="rdma", labels=("device", "port")),
+    node_row("infiniband_physical_state_id", _port(lambda p: p.physical_state_number), "rdma_up", group="rdma", labels=("device", "port")),
+    node_row("infiniband_rate_bytes_per_second", _port(lambda p: p.rate_bytes_per_second), "rdma_rate_bytes_per_second", group="rdma", labels=("device", "port")),
+    node_row("infiniband_port_data_received_bytes_total", _port_counter("port_rcv_data", 4), "rdma_rx_bytes_total", group="rdma", labels=("device", "port")),
+    node_row("infiniband_port_data_transmitted_bytes_total", _port_counter("port_xmit_data", 4), "rdma_tx_bytes_total", group="rdma", labels=("device", "port")),
+    *(node_row(f"infiniband_{name}", _port_counter(file), group="rdma", labels=("device", "port")) for name, file in PORT_COUNTERS.items()),
 )  # fmt: skip
 
 _CLOCK = (
-    _row("time_seconds", _clock(lambda c: c.unix_seconds), group="clock"),
-    _row("timex_sync_status", _clock(lambda c: c.is_synchronized), "clock_synchronized", group="clock"),
-    _row("timex_offset_seconds", _clock(lambda c: c.offset_seconds), "clock_offset_seconds", group="clock"),
-    _row("timex_maxerror_seconds", _clock(lambda c: c.maximum_error_seconds), "clock_maximum_error_seconds", group="clock"),
-    _row("timex_estimated_error_seconds", _clock(lambda c: c.estimated_error_seconds), "clock_estimated_error_seconds", group="clock"),
-    _row("timex_frequency_adjustment_ratio", _clock(lambda c: c.frequency_ratio), group="clock"),
-    _row("timex_status", _clock(lambda c: c.status_bits), group="clock"),
-    _row("timex_loop_time_constant", _clock(lambda c: c.loop_constant), group="clock"),
-    _row("timex_tai_offset_seconds", _clock(lambda c: c.tai_offset_seconds), group="clock"),
-    _row("timex_tick_seconds", _clock(lambda c: c.tick_seconds), group="clock"),
+    node_row("time_seconds", _clock(lambda c: c.unix_seconds), group="clock"),
+    node_row("timex_sync_status", _clock(lambda c: c.is_synchronized), "clock_synchronized", group="clock"),
+    node_row("timex_offset_seconds", _clock(lambda c: c.offset_seconds), "clock_offset_seconds", group="clock"),
+    node_row("timex_maxerror_seconds", _clock(lambda c: c.maximum_error_seconds), "clock_maximum_error_seconds", group="clock"),
+    node_row("timex_estimated_error_seconds", _clock(lambda c: c.estimated_error_seconds), "clock_estimated_error_seconds", group="clock"),
+    node_row("timex_frequency_adjustment_ratio", _clock(lambda c: c.frequency_ratio), group="clock"),
+    node_row("timex_status", _clock(lambda c: c.status_bits), group="clock"),
+    node_row("timex_loop_time_constant", _clock(lambda c: c.loop_constant), group="clock"),
+    node_row("timex_tai_offset_seconds", _clock(lambda c: c.tai_offset_seconds), group="clock"),
+    node_row("timex_tick_seconds", _clock(lambda c: c.tick_seconds), group="clock"),
 )  # fmt: skip
 
 _AGENT = (
-    _row("scrape_collector_success", each(_sources), "agent_collector_success", group="agent", labels=("collector",)),
-    _row("scrape_collector_duration_seconds", each(_durations), "agent_collector_duration_seconds", group="agent", labels=("collector",)),
+    node_row("scrape_collector_success", each(_sources), "agent_collector_success", group="agent", labels=("collector",)),
+    node_row("scrape_collector_duration_seconds", each(_durations), "agent_collector_duration_seconds", group="agent", labels=("collector",)),
 )  # fmt: skip
 
 NODE: tuple[Metric, ...] = (

@@ -16,10 +16,10 @@ from esnode.model.job_states import LIVE_JOB_STATES, JobState
 from esnode.model.readings.clock_causes import GPU_FAULT, HARDWARE_CAUSES
 from esnode.model.uncoded_text import is_time_limit_reason
 from esnode.views.text.cluster_text import Units
-from esnode.views.text.jobs.causes import CLOCK_CAUSES, limit_source_text, unused_gpus_text
+from esnode.views.text.jobs.causes import CLOCK_CAUSES, unused_gpus_text
 from esnode.views.text.jobs.table import POWER, job_state, last_known_state
 from esnode.views.text.jobs.training import is_stalled, rate_text
-from esnode.views.text.power.cause import cause_remedy, cause_text
+from esnode.views.text.power.cause import cause_remedy, cause_text, limit_source_text
 
 
 def has_failed(job: ClusterJob) -> bool:

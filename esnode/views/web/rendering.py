@@ -25,7 +25,7 @@ from esnode.views.text.cluster_text import long_watts, partial_count, quantity
 from esnode.views.text.free_gpus import counts_text, health_text, ignored_text, state_word
 from esnode.views.text.jobs.queue import start_unix_seconds
 from esnode.views.text.jobs.table import has_ended, is_waiting, job_state, job_title
-from esnode.views.text.power import verdict as _verdict
+from esnode.views.text.power import verdict
 from esnode.views.text.power.currents import amperes_text
 from esnode.views.text.power.draw import of_bound_text
 from esnode.views.text.power.states import usable_prefix
@@ -88,15 +88,15 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         amount=amount_text,
         unused_hours=unused_hours_text,
         gpu_model=fields.gpu_model,
-        protection=_verdict.protection_text,
-        protection_level=_verdict.protection_level,
+        protection=verdict.protection_text,
+        protection_level=verdict.protection_level,
         of_bound=of_bound_text,
         of_total_bound=_of_total_bound,
         used_ratio=used_ratio,
-        draw=_verdict.draw_text,
+        draw=verdict.draw_text,
         usable_prefix=usable_prefix,
-        slowdown_sentence=_verdict.slowdown_text,
-        unused_sentence=_verdict.unused_text,
+        slowdown_sentence=verdict.slowdown_text,
+        unused_sentence=verdict.unused_text,
         job_state=job_state,
         job_title=job_title,
         has_ended=has_ended,

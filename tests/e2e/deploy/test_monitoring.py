@@ -19,7 +19,7 @@ from tests.support.harness.agent.agents import (
     running_agent,
     wait_until,
 )
-from tests.support.harness.jobs.job_agents import end_all, order
+from tests.support.harness.jobs.job_agents import end_all, job_command
 from tests.support.harness.machines.systemd_hosts import run
 from tests.support.harness.programs import write_program
 from tests.support.harness.third_party.monitoring_stack import (
@@ -87,7 +87,7 @@ def test_one_url_finds_the_rack_and_every_dashboard_query_returns_data(tmp_path)
         wait_until(lambda: not alerts(), seconds=30, why="a healthy rack raises no alert")
 
         command = (sys.executable, str(REPORTED_STEPS))
-        order(n2, "submit", "--gpus=1", "--node=n2", "--instrument", "--", *command)
+        job_command(n2, "submit", "--gpus=1", "--node=n2", "--instrument", "--", *command)
         for query in (query for query in queries if "esnode_job_" in query):
             wait_until(lambda query=query: server.query(query), seconds=120, why=query)
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.builders.gguf_models import write_tiny_model
 from tests.support.harness.agent.agents import running_agent, wait_until
-from tests.support.harness.jobs.job_agents import end_all, jobs, order, wait_for
+from tests.support.harness.jobs.job_agents import end_all, job_command, jobs, wait_for
 from tests.support.harness.power.power_racks import NAMES, PowerRack
 
 SERVER = shutil.which("llama-server")
@@ -97,10 +97,10 @@ def test_server_with_an_api_key_reports_its_tokens_and_drains(tmp_path, start):
     with ExitStack() as stack:
         stack.callback(end_all, tmp_path / "agent-state")
         agent = stack.enter_context(running_agent(tmp_path, "--hardware=simulated:h100x1"))
-        job = json.loads(order(agent, "submit", "--json", str(tmp_path / "job.json")))["id"]
+        job = json.loads(job_command(agent, "submit", "--json", str(tmp_path / "job.json")))["id"]
         ready = f"/v1/jobs/{job}/ready"
         wait_until(lambda: agent.get(ready).status == 200, seconds=60, why="the model")
-        url = "http://" + json.loads(order(agent, "show", "--json", job))["address"]
+        url = "http://" + json.loads(job_command(agent, "show", "--json", job))["address"]
         assert httpx.get(f"{url}/metrics", trust_env=False).status_code == 401
 
         def has_tokens():
@@ -110,5 +110,5 @@ def test_server_with_an_api_key_reports_its_tokens_and_drains(tmp_path, start):
             return jobs(agent)[job]["tokens"]
 
         wait_until(has_tokens, seconds=90, why="the job's tokens")
-        order(agent, "stop", job)
+        job_command(agent, "stop", job)
         wait_for(agent, job, "stopped", seconds=60)  # the drain's timeout is 300 s

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness.agent.agents import AgentProcess, run_esnode, started_agent, wait_until
-from tests.support.harness.jobs.job_agents import order
+from tests.support.harness.jobs.job_agents import job_command
 
 pytestmark = pytest.mark.process
 
@@ -64,7 +64,7 @@ def test_agent_with_unwritable_log_serves_reloads_and_exits(
 def test_first_log_line_after_a_loss_reports_the_count(tmp_path: Path) -> None:
     reader = make_full_pipe(tmp_path / "hangs")
     with serving_agent(tmp_path, READER_HANGS) as agent:
-        order(agent, "list")  # control requests wait until start-up has been logged
+        job_command(agent, "list")  # control requests wait until start-up has been logged
         wait_until(
             lambda: all(source["state"] != "pending" for source in agent.status()["sources"]),
             seconds=60,

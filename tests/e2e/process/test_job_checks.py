@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness.agent.agents import wait_until
-from tests.support.harness.jobs.job_agents import order
+from tests.support.harness.jobs.job_agents import job_command
 from tests.support.harness.jobs.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
@@ -35,21 +35,21 @@ def test_impossible_jobs_are_refused_or_give_the_cluster_wide_reason(tmp_path: P
             ("--node n9 -- true", "no node can run the job: unknown node n9"),
             ("-- no-such-program", f"{everywhere}'no-such-program' is not installed"),
         ):
-            assert reason in order(agent, "submit", *words.split(), code=1)
+            assert reason in job_command(agent, "submit", *words.split(), code=1)
         assert agent.get("/v1/jobs").json()["jobs"] == []
 
-        order(agent, "submit", "--force", "--name=big", "--gpus=4", "--", "true")
+        job_command(agent, "submit", "--force", "--name=big", "--gpus=4", "--", "true")
         wait_until(lambda: everywhere in listed("big")["why"], seconds=60, why="the reason")
-        assert everywhere in order(agent, "explain", "big")
-        assert "is cancelled" in order(agent, "cancel", "big")
+        assert everywhere in job_command(agent, "explain", "big")
+        assert "is cancelled" in job_command(agent, "cancel", "big")
 
-        order(agent, "submit", f"--node={TWO}", "--time=1s", "--", "sleep", "600")
+        job_command(agent, "submit", f"--node={TWO}", "--time=1s", "--", "sleep", "600")
         wait_until(lambda: listed("sleep")["state"] == "stopped", seconds=60, why="the time limit")
         assert listed("sleep")["node_name"] == TWO
         assert "time limit of 0:00:01 reached" in listed("sleep")["why"]
 
         rack.agents[THREE].end(signal.SIGKILL)
-        printed = order(agent, "submit", "--gpus=4", "--", "true")
+        printed = job_command(agent, "submit", "--gpus=4", "--", "true")
         assert "warning: no responding node can run the job" in printed
         assert f"{THREE}: unknown" in printed
-        assert json.loads(order(agent, "show", "true", "--json"))["state"] == "queued"
+        assert json.loads(job_command(agent, "show", "true", "--json"))["state"] == "queued"

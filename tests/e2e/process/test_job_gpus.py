@@ -11,7 +11,7 @@ import pytest
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.hardware.nvml_agents import agent_over, wait_for_ups
-from tests.support.harness.jobs.job_agents import end_all, order, output, wait_for
+from tests.support.harness.jobs.job_agents import end_all, job_command, output, wait_for
 from tests.support.harness.training.training_programs import training_environment
 
 pytestmark = pytest.mark.process
@@ -51,7 +51,7 @@ def deepspeed(tmp_path_factory):
 
 
 def submit(agent, *words):
-    return json.loads(order(agent, "submit", "--json", "--gpus=1", *words))["id"]
+    return json.loads(job_command(agent, "submit", "--json", "--gpus=1", *words))["id"]
 
 
 def finished_output(agent, *words):
@@ -83,9 +83,9 @@ def test_deepspeed_starts_its_ranks_on_the_jobs_gpus(machine, deepspeed, tmp_pat
 
 def test_process_on_another_gpu_is_named(machine):
     agent, library, job, free = machine
-    pid = json.loads(order(agent, "show", job, "--json"))["main_pid"]
+    pid = json.loads(job_command(agent, "show", job, "--json"))["main_pid"]
 
     library.change({"compute_process.0": f"{pid} {1 << 30}"}, gpu=free)
 
     text = f"(pid {pid}) uses GPU {free}, which the job was not given"
-    wait_until(lambda: text in order(agent, "show", job), seconds=60, why="the warning")
+    wait_until(lambda: text in job_command(agent, "show", job), seconds=60, why="the warning")

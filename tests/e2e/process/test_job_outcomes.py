@@ -12,8 +12,8 @@ import pytest
 from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
 from tests.support.harness.jobs.job_agents import (
     end_all,
+    job_command,
     main_pid,
-    order,
     output,
     submit,
     supervisor_pid,
@@ -34,11 +34,11 @@ def agent(tmp_path_factory):
 
 
 def test_submission_says_that_memory_cannot_be_limited_without_cgroups(agent):
-    printed = order(agent, "submit", "--mem=1MiB", "--wait", "--", "cat", "/proc/self/cgroup")
+    printed = job_command(agent, "submit", "--mem=1MiB", "--wait", "--", "cat", "/proc/self/cgroup")
 
     assert "warning: memory is reserved, but not limited on this node" in printed
-    assert "not limited" in order(agent, "show", "cat")
-    assert "esnode-jobs" not in order(agent, "logs", "cat")
+    assert "not limited" in job_command(agent, "show", "cat")
+    assert "esnode-jobs" not in job_command(agent, "logs", "cat")
 
 
 def test_checkpointing_job_that_exits_with_0_on_an_outside_signal_can_be_resumed(agent):
@@ -49,17 +49,17 @@ def test_checkpointing_job_that_exits_with_0_on_an_outside_signal_can_be_resumed
     os.kill(main_pid(agent, job), signal.SIGTERM)
     wait_for(agent, job, "succeeded")
 
-    order(agent, "resume", job)
+    job_command(agent, "resume", job)
 
     wait_until(lambda: output(agent, job).count("started") == 2, seconds=60, why="a second start")
-    order(agent, "cancel", job)
+    job_command(agent, "cancel", job)
 
 
 def test_job_show_names_the_private_directory_and_hides_a_secret(agent):
     options = ("--name=hidden", "--env=HF_TOKEN=hf_abc", "--private-workdir")
-    order(agent, "submit", *options, "--", "true")
+    job_command(agent, "submit", *options, "--", "true")
 
-    shown = order(agent, "show", "hidden")
+    shown = job_command(agent, "show", "hidden")
 
     assert "/work (private" in shown
     assert "HF_TOKEN" in shown
@@ -75,7 +75,7 @@ def test_interrupted_job_is_listed_without_all(agent):
     listed = run_esnode(agent.state_dir.parent, f"--state-dir={agent.state_dir}", "jobs")
 
     assert "interrupted" in listed.stdout
-    assert "interrupted" in order(agent, "list")
+    assert "interrupted" in job_command(agent, "list")
 
 
 def test_state_directory_from_the_environment_never_means_the_default_port(tmp_path):

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.harness.agent.agents import running_agent
-from tests.support.harness.jobs.job_agents import end_all, order, submit, wait_for
+from tests.support.harness.jobs.job_agents import end_all, job_command, submit, wait_for
 
 pytestmark = pytest.mark.process
 
@@ -22,7 +22,7 @@ def test_listings_select_by_whole_name_or_part_of_an_id(tmp_path):
             assert ids("/v1/jobs?job=wor") == set()
             assert ids(f"/v1/jobs?job={first[-8:]}") == {first}
             assert ids(f"/v1/cluster/jobs?standalone=1&all=1&job={second}") == {second}
-            waited = order(agent, "wait", "w*", code=1)
+            waited = job_command(agent, "wait", "w*", code=1)
             assert f"work ({second}): failed" in waited
             assert "1 succeeded, 1 failed" in waited
     finally:

@@ -20,9 +20,9 @@ from tests.support.harness.jobs.job_agents import (
     end_all,
     folder_of,
     is_alive,
+    job_command,
     jobs,
     main_pid,
-    order,
     output,
     submit,
     supervisor_pid,
@@ -84,7 +84,7 @@ def test_shutdown_saves_and_requeues_and_starts_nothing(place):
         os.kill(agent.pid, signal.SIGUSR1)
         os.kill(agent.pid, signal.SIGTERM)  # as systemd does after ExecStop
         wait_until((work / "saving").exists, seconds=60, why="the job is asked to save")
-        assert "the node is shutting down" in order(agent, "submit", "--", "true", code=1)
+        assert "the node is shutting down" in job_command(agent, "submit", "--", "true", code=1)
         (work / "may-save").touch()
         agent.end()
     assert not (folder_of(agent, queued) / "state.json").exists()
@@ -129,13 +129,13 @@ def test_job_that_keeps_crashing_its_node_is_held_and_the_next_one_runs(place):
         wait_for(agent, queued, "succeeded")
         wait_for(agent, saver, "running")
         assert jobs(agent)[job]["state"] == "interrupted"
-        assert "held after 3 crashes" in order(agent, "show", job)
+        assert "held after 3 crashes" in job_command(agent, "show", job)
         wait_until(
             lambda: "has rebooted 3 times" in str(agent.status()["conditions"]),
             seconds=60,
             why="the warning",
         )
-        order(agent, "resume", job)
+        job_command(agent, "resume", job)
         wait_for(agent, job, "running")
 
 
@@ -273,7 +273,7 @@ def test_unmodified_trainer_repeats_no_step_after_a_reboot(place):
         )
 
     with running_agent(place, HARDWARE) as agent:
-        order(agent, "submit", *options, "--", *command, *pace)
+        job_command(agent, "submit", *options, "--", *command, *pace)
         (job,) = jobs(agent)
         wait_for_steps(agent, 3)
         agent.end(signal.SIGUSR1, seconds=150)

@@ -11,9 +11,9 @@ from tests.support.harness.agent.agents import run_esnode, running_agent, wait_u
 from tests.support.harness.jobs.job_agents import (
     end_all,
     is_alive,
+    job_command,
     jobs,
     main_pid,
-    order,
     output,
     state,
     submit,
@@ -67,13 +67,13 @@ def test_model_server_stops_only_after_requests_drain(place):
     )
     with running_agent(place, HARDWARE) as agent:
         (place / "engine.yaml").write_text(spec)
-        job = json.loads(order(agent, "submit", "--json", str(place / "engine.yaml")))["id"]
+        job = json.loads(job_command(agent, "submit", "--json", str(place / "engine.yaml")))["id"]
         wait_for(agent, job, "running")
         wait_until(
             lambda: agent.get("/v1/jobs/engine/ready").status == 200, seconds=30, why="it answers"
         )
 
-        order(agent, "stop", job)
+        job_command(agent, "stop", job)
         wait_for(agent, job, "draining")
         assert agent.get(f"/v1/jobs/{job}/ready").status == 503
         time.sleep(3)
@@ -92,22 +92,22 @@ def test_model_server_on_its_own_port_is_probed_scraped_and_drained(place):
         "engine:\n  kind: vllm\n  url: http://127.0.0.1:$ESNODE_JOB_PORT\n"
     )
     with running_agent(place, HARDWARE) as agent:
-        job = json.loads(order(agent, "submit", "--json", str(place / "engine.yaml")))["id"]
+        job = json.loads(job_command(agent, "submit", "--json", str(place / "engine.yaml")))["id"]
         wait_until(
             lambda: agent.get("/v1/jobs/engine/ready").status == 200, seconds=30, why="it answers"
         )
         wait_until(lambda: jobs(agent)[job]["models"] == ["m"], seconds=60, why="it is scraped")
-        address = json.loads(order(agent, "show", "--json", job))["address"]
-        assert address in order(agent, "show", job)
-        assert address in order(agent, "show", job)
+        address = json.loads(job_command(agent, "show", "--json", job))["address"]
+        assert address in job_command(agent, "show", job)
+        assert address in job_command(agent, "show", job)
         socket.create_connection(("127.0.0.1", int(address.rpartition(":")[2]))).close()
 
-        order(agent, "stop", job)
+        job_command(agent, "stop", job)
         wait_for(agent, job, "draining")
         (place / "running").write_text("0")
 
         wait_for(agent, job, "stopped", seconds=30)
-        assert json.loads(order(agent, "show", "--json", job))["address"] is None
+        assert json.loads(job_command(agent, "show", "--json", job))["address"] is None
 
 
 def test_job_is_stopped_after_checkpoint_and_resumes_from_it(place):
@@ -118,7 +118,7 @@ def test_job_is_stopped_after_checkpoint_and_resumes_from_it(place):
         first = main_pid(agent, job)
         wait_until(lambda: "step 4" in output(agent, job), seconds=30, why="some progress")
 
-        order(agent, "stop", "--requeue", job)
+        job_command(agent, "stop", "--requeue", job)
         wait_until(
             lambda: jobs(agent)[job]["attempt"] == 2 and state(agent, job) == "running",
             seconds=30,
@@ -126,7 +126,7 @@ def test_job_is_stopped_after_checkpoint_and_resumes_from_it(place):
         )
         saved = int((agent.state_dir / "jobs" / job / "work" / "saved").read_text())
         wait_until(
-            lambda: f"from {saved}" in order(agent, "logs", job, "--tail=all"),
+            lambda: f"from {saved}" in job_command(agent, "logs", job, "--tail=all"),
             seconds=30,
             why="its own word",
         )
@@ -141,7 +141,7 @@ def test_checkpoint_timeout_stops_the_job_and_reports_lost_progress(place):
         job = submit(agent, "trap : USR1; sleep 600", more)
         wait_for(agent, job, "running")
 
-        order(agent, "stop", job)
+        job_command(agent, "stop", job)
 
         wait_for(agent, job, "stopped", seconds=30)
         assert "progress lost: the job wrote no checkpoint" in jobs(agent)[job]["reason"]
@@ -151,10 +151,10 @@ def test_a_cancel_does_not_wait_for_a_drain_or_a_save(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "trap : USR1; sleep 600", "checkpoint: {class: app, timeout: 600s}")
         wait_for(agent, job, "running")
-        order(agent, "stop", "--no-wait", job)
+        job_command(agent, "stop", "--no-wait", job)
         wait_for(agent, job, "saving")
 
-        order(agent, "cancel", job)
+        job_command(agent, "cancel", job)
 
         wait_for(agent, job, "stopped", seconds=30)
 
@@ -163,10 +163,10 @@ def test_job_show_names_a_cancellation_once(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "sleep 600")
         wait_for(agent, job, "running")
-        order(agent, "cancel", job)
+        job_command(agent, "cancel", job)
         wait_for(agent, job, "stopped", seconds=30)
 
-        shown = order(agent, "show", job)
+        shown = job_command(agent, "show", job)
 
     (state,) = (line for line in shown.splitlines() if line.strip().lower().startswith("state"))
     assert state.count("cancelled") == 1, shown
@@ -177,7 +177,7 @@ def test_stop_interrupted_by_agent_crash_is_finished_after_restart(place):
         job = submit(agent, "trap '' TERM; sleep 600; sleep 600", "stop: {grace: 3s}")
         wait_for(agent, job, "running")
         pid = main_pid(agent, job)
-        order(agent, "stop", job)
+        job_command(agent, "stop", job)
         agent.end(signal.SIGKILL)
 
     with running_agent(place, HARDWARE) as agent:
@@ -224,7 +224,7 @@ def test_observe_mode_does_not_preempt(place):
 
         high = submit(agent, "sleep 4", "devices: {gpu: 1}\npriority: 8\n")
         wait_until(
-            lambda: "would preempt work" in order(agent, "explain", high),
+            lambda: "would preempt work" in job_command(agent, "explain", high),
             seconds=30,
             why="its reason",
         )

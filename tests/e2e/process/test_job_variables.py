@@ -6,7 +6,7 @@ import httpx
 import pytest
 
 from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.jobs.job_agents import end_all, order, submit, wait_for
+from tests.support.harness.jobs.job_agents import end_all, job_command, submit, wait_for
 
 pytestmark = pytest.mark.process
 
@@ -27,16 +27,16 @@ def agent(tmp_path):
 def test_values_are_shown_only_on_request_and_only_while_the_job_can_start(agent):
     job = submit(agent, "sleep 600", f"environment: {{SLACK_URL: {SECRET}}}\n")
     wait_for(agent, job, "running")
-    assert SECRET not in order(agent, "show", "--json", job)
-    assert SECRET in order(agent, "show", "--json", "--with-values", job)
-    assert "needs --json" in order(agent, "show", "--with-values", job, code=2)
+    assert SECRET not in job_command(agent, "show", "--json", job)
+    assert SECRET in job_command(agent, "show", "--json", "--with-values", job)
+    assert "needs --json" in job_command(agent, "show", "--with-values", job, code=2)
 
-    order(agent, "cancel", job)
+    job_command(agent, "cancel", job)
     wait_for(agent, job, "stopped")
 
-    assert SECRET not in order(agent, "show", "--json", "--with-values", job)
-    assert json.loads(order(agent, "show", "--json", job))["variables_digest"] == "(hidden)"
-    assert "deleted, because the job cannot start again" in order(agent, "show", job)
+    assert SECRET not in job_command(agent, "show", "--json", "--with-values", job)
+    assert json.loads(job_command(agent, "show", "--json", job))["variables_digest"] == "(hidden)"
+    assert "deleted, because the job cannot start again" in job_command(agent, "show", job)
 
 
 def test_repeated_submission_is_compared_by_the_digest(agent):
@@ -76,7 +76,7 @@ def test_drain_names_results_in_a_private_directory(agent, tmp_path):
     key = f"--operator-dir={tmp_path / 'key'}"
     run("cluster", "init", "lab", "--name", "n1", key)
     model, empty = (
-        json.loads(order(agent, "submit", "--json", "--private-workdir", "--", *words))["id"]
+        json.loads(job_command(agent, "submit", "--json", "--private-workdir", "--", *words))["id"]
         for words in (("touch", "model.pt"), ("true",))
     )
     wait_for(agent, model, "succeeded")
@@ -86,5 +86,5 @@ def test_drain_names_results_in_a_private_directory(agent, tmp_path):
         assert model[-8:] in text
         assert "has files in its private directory on n1" in text
         assert empty[-8:] not in text
-    order(agent, "cancel", "--delete-files", model)
+    job_command(agent, "cancel", "--delete-files", model)
     assert "drained. Safe to unplug." in run("cluster", "drain", "n1", "--dry-run")

@@ -12,9 +12,9 @@ from tests.support.harness.jobs.job_agents import (
     end_all,
     folder_of,
     is_alive,
+    job_command,
     jobs,
     main_pid,
-    order,
     output,
     state,
     submit,
@@ -41,7 +41,7 @@ def test_job_runs_on_its_gpus_and_exit_and_output_are_recorded(place):
         wait_for(agent, job, "failed")
 
         ended = jobs(agent)[job]
-        printed = order(agent, "logs", job)
+        printed = job_command(agent, "logs", job)
         listing = run_esnode(place, "--state-dir", str(agent.state_dir), "gpus", "--json")
 
     assert (ended["exit_code"], ended["reason"]) == (3, "ended with code 3")
@@ -57,13 +57,17 @@ def test_minimal_job_file_runs_and_is_addressable_by_name(place):
     with running_agent(place, HARDWARE) as agent:
         path = place / "ticker.yaml"
         path.write_text('name: ticker\ncommand: [bash, -c, "while date; do sleep 0.1; done"]\n')
-        order(agent, "submit", str(path))
-        wait_until(lambda: "ticker  running" in order(agent, "list"), seconds=30, why="running")
+        job_command(agent, "submit", str(path))
+        wait_until(
+            lambda: "ticker  running" in job_command(agent, "list"), seconds=30, why="running"
+        )
 
-        order(agent, "stop", "ticker")
-        wait_until(lambda: "stopped" in order(agent, "list", "--all"), seconds=30, why="stopped")
+        job_command(agent, "stop", "ticker")
+        wait_until(
+            lambda: "stopped" in job_command(agent, "list", "--all"), seconds=30, why="stopped"
+        )
 
-        assert order(agent, "explain", "ticker").startswith("ticker (")
+        assert job_command(agent, "explain", "ticker").startswith("ticker (")
 
 
 def test_jobs_outlive_a_killed_agent_and_are_adopted_and_none_runs_twice(place):
@@ -82,7 +86,7 @@ def test_jobs_outlive_a_killed_agent_and_are_adopted_and_none_runs_twice(place):
         assert {job: main_pid(agent, job) for job in ids} == pids
         assert [(place / str(n)).read_text() for n in range(5)] == ["begun\n"] * 5
         for job in ids:
-            order(agent, "cancel", job)
+            job_command(agent, "cancel", job)
         for job in ids:
             wait_for(agent, job, "stopped")
     assert not any(map(is_alive, pids.values()))
@@ -148,7 +152,7 @@ def test_a_job_that_ignores_its_signal_is_killed_after_its_grace_with_all_it_for
         wait_until(lambda: (place / "pid").read_text().strip(), seconds=30, why="the other one")
         forked = int((place / "pid").read_text())
 
-        order(agent, "stop", job)
+        job_command(agent, "stop", job)
         wait_for(agent, job, "stopped", seconds=30)
 
     assert not is_alive(forked)
@@ -160,11 +164,11 @@ def test_job_waits_for_busy_gpus_with_a_reason(place):
         wait_for(agent, first, "running")
         second = submit(agent, "sleep 600", "devices: {gpu: 2}")
         wait_until(lambda: jobs(agent)[second]["waits"], seconds=30, why="a reason")
-        assert "GPU" in order(agent, "explain", second)
+        assert "GPU" in job_command(agent, "explain", second)
 
-        order(agent, "cancel", first)
+        job_command(agent, "cancel", first)
         wait_for(agent, second, "running")
-        order(agent, "cancel", second)
+        job_command(agent, "cancel", second)
 
 
 def test_resubmitting_a_job_id_does_not_run_it_twice(place):
@@ -203,11 +207,11 @@ def test_job_output_is_bounded_by_rotation(place):
 def test_missing_command_fails_the_job_with_a_reason(place):
     with running_agent(place, HARDWARE) as agent:
         (place / "bad.yaml").write_text("name: bad\ncommand: [/nowhere/program]\n")
-        assert "is not installed" in order(agent, "submit", str(place / "bad.yaml"), code=1)
-        order(agent, "submit", "--force", "--wait", str(place / "bad.yaml"), code=1)
+        assert "is not installed" in job_command(agent, "submit", str(place / "bad.yaml"), code=1)
+        job_command(agent, "submit", "--force", "--wait", str(place / "bad.yaml"), code=1)
 
-        assert "/nowhere/program: No such file" in order(agent, "show", "bad")
-        assert "cannot start: No such file" in order(agent, "list", "--all")
+        assert "/nowhere/program: No such file" in job_command(agent, "show", "bad")
+        assert "cannot start: No such file" in job_command(agent, "list", "--all")
         assert "/nowhere" not in str(agent.get("/v1/cluster/events").json())
 
 
@@ -230,7 +234,7 @@ def test_torn_journal_loses_only_unacknowledged_requests(place):
         wait_for(agent, job, "running", seconds=30)
 
         assert agent.events("jobs_note")
-        order(agent, "cancel", job)
+        job_command(agent, "cancel", job)
         wait_for(agent, job, *ENDED)
 
 

@@ -19,7 +19,7 @@ from tests.support.harness.agent.agents import (
     running_agent,
     wait_until,
 )
-from tests.support.harness.jobs.job_agents import end_all, jobs, order, submit, wait_for
+from tests.support.harness.jobs.job_agents import end_all, job_command, jobs, submit, wait_for
 
 pytestmark = [pytest.mark.process, needs_root]
 
@@ -108,8 +108,8 @@ def test_job_that_fills_the_state_disk_stops_no_other_job(tmp_path, resource):
 
         alerts = run_esnode(tmp_path, f"--state-dir={agent.state_dir}", "cluster", "alerts")
         assert "No space left" not in alerts.stdout
-        assert f"job cancel --delete-files {filler}" in order(agent, "cancel", filler, code=1)
-        assert "its files are deleted" in order(agent, "cancel", "--delete-files", filler)
+        assert f"job cancel --delete-files {filler}" in job_command(agent, "cancel", filler, code=1)
+        assert "its files are deleted" in job_command(agent, "cancel", "--delete-files", filler)
         assert not (agent.state_dir / "jobs" / filler / "work").exists()
         assert (outside / "kept").exists()
         wait_until(lambda: not warning(agent, resource), seconds=30, why="the warning ends")
@@ -125,18 +125,18 @@ def test_deleting_files_cancels_a_running_job_and_a_resume_must_start_over(tmp_p
             wait_for(agent, running, "running")
             wait_for(agent, failed, "failed")
 
-            assert f"jobs/{failed}/work" in order(agent, "show", failed)
-            assert "deleted" not in order(agent, "logs", failed)
+            assert f"jobs/{failed}/work" in job_command(agent, "show", failed)
+            assert "deleted" not in job_command(agent, "logs", failed)
 
-            printed = order(agent, "cancel", "--delete-files", running, failed)
+            printed = job_command(agent, "cancel", "--delete-files", running, failed)
 
             assert printed.count("its files are deleted") == 2
             assert jobs(agent)[running]["state"] == "stopped"
             assert not list(agent.state_dir.glob("jobs/*/work"))
-            assert "directory   deleted, with the logs" in order(agent, "show", failed)
-            assert order(agent, "logs", "--tail=5", failed).count("logs were deleted") == 1
-            assert "including its checkpoint" in order(agent, "resume", failed, code=1)
-            order(agent, "resume", "--restart", failed)
+            assert "directory   deleted, with the logs" in job_command(agent, "show", failed)
+            assert job_command(agent, "logs", "--tail=5", failed).count("logs were deleted") == 1
+            assert "including its checkpoint" in job_command(agent, "resume", failed, code=1)
+            job_command(agent, "resume", "--restart", failed)
         finally:
             end_all(agent.state_dir)
 

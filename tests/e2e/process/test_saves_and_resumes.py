@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.harness.agent.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.jobs.job_agents import end_all, order, output, wait_for
+from tests.support.harness.jobs.job_agents import end_all, job_command, output, wait_for
 from tests.support.harness.jobs.migration_racks import MovingRack
 from tests.support.harness.training.training_programs import PROGRAMS
 
@@ -37,13 +37,13 @@ def agent(tmp_path_factory):
 
 def submit(agent, folder, *words):
     options = ("--json", "--instrument", "--checkpoint=out", "--preemptible", f"--workdir={folder}")
-    job = json.loads(order(agent, "submit", *options, *words))["id"]
+    job = json.loads(job_command(agent, "submit", *options, *words))["id"]
     wait_until(lambda: "started" in output(agent, job), seconds=60, why="the start")
     return job
 
 
 def shown(agent, job):
-    return json.loads(order(agent, "show", job, "--json"))
+    return json.loads(job_command(agent, "show", job, "--json"))
 
 
 def test_steps_are_counted_and_a_job_that_cannot_resume_is_warned_of(agent, tmp_path):
@@ -52,8 +52,8 @@ def test_steps_are_counted_and_a_job_that_cannot_resume_is_warned_of(agent, tmp_
     wait_until(lambda: shown(agent, job)["resume_warning"], seconds=60, why="the warning")
 
     assert shown(agent, job)["training"]["step"] > 0
-    assert "--resume-args" in order(agent, "show", job)
-    assert "--resume-args" in order(agent, "list")
+    assert "--resume-args" in job_command(agent, "show", job)
+    assert "--resume-args" in job_command(agent, "list")
 
 
 @pytest.mark.slow
@@ -61,9 +61,9 @@ def test_resume_arguments_are_added_once_a_checkpoint_exists(agent, tmp_path):
     job = submit(agent, tmp_path, "--resume-args=--init_from=resume", *OWN_SAVES)
 
     def restart(starts_count):
-        order(agent, "stop", job)
+        job_command(agent, "stop", job)
         wait_for(agent, job, "stopped")
-        order(agent, "resume", job)
+        job_command(agent, "resume", job)
         wait_until(lambda: output(agent, job).count("started") == starts_count, seconds=60, why=job)
 
     restart(2)
@@ -76,7 +76,7 @@ def test_resume_arguments_are_added_once_a_checkpoint_exists(agent, tmp_path):
     wait_until(lambda: shown(agent, job)["training"], seconds=60, why="steps")
     assert shown(agent, job)["resume_warning"] is None
     assert shown(agent, job)["checkpoint"]["verdict"] == "approximate"
-    assert "with the arguments --init_from=resume" in order(agent, "show", job)
+    assert "with the arguments --init_from=resume" in job_command(agent, "show", job)
 
 
 def test_restart_after_a_crash_gets_the_resume_arguments(agent, tmp_path):
@@ -90,7 +90,7 @@ def test_restart_after_a_crash_gets_the_resume_arguments(agent, tmp_path):
     }
     (tmp_path / "job.json").write_text(json.dumps(spec))
 
-    job = json.loads(order(agent, "submit", "--json", str(tmp_path / "job.json")))["id"]
+    job = json.loads(job_command(agent, "submit", "--json", str(tmp_path / "job.json")))["id"]
 
     wait_for(agent, job, "succeeded")
     assert output(agent, job).split() == ["started", "started", "out/step_7"]

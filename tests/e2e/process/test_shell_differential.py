@@ -18,7 +18,7 @@ import pytest
 from tests.support.builders.shell_commands import CHOSEN_AFTERWARDS, DEVELOPED_WITH, FILES
 from tests.support.harness.agent.agents import REPOSITORY, esnode_command, running_agent, slowness
 from tests.support.harness.agent.forked_commands import forked_commands
-from tests.support.harness.jobs.job_agents import end_all, order, output
+from tests.support.harness.jobs.job_agents import end_all, job_command, output
 from tests.support.harness.third_party.peer_processes import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("shell-differential")]
@@ -156,8 +156,10 @@ def test_job_show_names_the_files_in_a_private_directory(user):
     agent = user.agent
     with forked_commands():
         for name, options in ("kept", ()), ("private", ("--private-workdir",)):
-            order(agent, "submit", "--wait", f"--name={name}", *options, "--", "touch", "model.pt")
-        kept, private = order(agent, "show", "kept"), order(agent, "show", "private")
+            job_command(
+                agent, "submit", "--wait", f"--name={name}", *options, "--", "touch", "model.pt"
+            )
+        kept, private = job_command(agent, "show", "kept"), job_command(agent, "show", "private")
 
     assert re.search(rf"directory +{agent.state_dir.parent}\n", kept)
     assert re.search(rf"{agent.state_dir}/jobs/\w+/work \(private, with model.pt\)", private)

@@ -46,7 +46,7 @@ from esnode.jobs.cluster.queries.forwarding_wire import (
     verify_operator,
 )
 from esnode.jobs.cluster.queries.locating import LOCATE, locate, matching
-from esnode.jobs.cluster.service import MigrationService
+from esnode.jobs.cluster.service import ClusterJobService
 from esnode.jobs.model.job_query import JobQuery
 from esnode.jobs.model.name_patterns import is_pattern
 from esnode.model.documents.jobs import FoundJobs, JobAudit, JobLocations
@@ -62,12 +62,10 @@ class _FindOptions(msgspec.Struct):
     wait: Annotated[float, msgspec.Meta(gt=0, le=60)] = 15.0
 
 
-def add_forwarding_routes(
-    app: App, migration_service: MigrationService, audit_folder: Path
-) -> None:
+def add_forwarding_routes(app: App, job_service: ClusterJobService, audit_folder: Path) -> None:
     """Add the routes that find jobs, forward a request and read a job's audit entries."""
-    peers = migration_service.peers
-    workloads = migration_service.outbound.work
+    peers = job_service.peers
+    workloads = job_service.outbound.work
 
     @app.serve(FIND_JOBS)
     async def find_jobs(request: Request) -> FoundJobs:
@@ -80,7 +78,7 @@ def add_forwarding_routes(
             if query.users and not options.me and caller not in query.users.split(","):
                 raise NotAllowed("permission denied: other users' jobs are private on this site")
             query = msgspec.structs.replace(query, users=caller)
-        return await migration_service.finder.find(query, caller, options.wait)
+        return await job_service.finder.find(query, caller, options.wait)
 
     @app.serve(LOCATE_JOB)
     async def locate_job(request: Request) -> JobLocations | Response:
@@ -128,7 +126,7 @@ def add_forwarding_routes(
             "schema": JOB_AUDIT.schema,
             "entries": [dict(entry.fields) for entry in entries],
             "power_cap": describe_power_cap(workloads, job),
-            "move_refusal": migration_service.evacuator.why_held(job.id),
+            "move_refusal": job_service.evacuator.why_held(job.id),
             "trouble": workloads.view(job.id).error if job.is_live else "",
         }
         return document
@@ -136,13 +134,13 @@ def add_forwarding_routes(
 
 def serve_peers(
     app: App,
-    migration_service: MigrationService,
+    job_service: ClusterJobService,
     cluster_service: ClusterService,
     *,
     recorder: AccessRecorder | None = None,
 ) -> ForwardedRequests:
     """Register the peer RPCs, before the service runs. `app` executes the authorized requests."""
-    workloads = migration_service.outbound.work
+    workloads = job_service.outbound.work
 
     def operator_of(envelope: Envelope, request: JobRequest) -> str:
         host = cluster_service.running()
@@ -155,8 +153,8 @@ def serve_peers(
 
     requests = ForwardedRequests(
         work=workloads,
-        peers=migration_service.peers,
-        admission=migration_service.inbound.admission,
+        peers=job_service.peers,
+        admission=job_service.inbound.admission,
         verify_operator=operator_of,
         execute=partial(_execute, app),
         record_refusal=record_refusal,

@@ -21,8 +21,7 @@ import trio
 from esnode.agent.api.access.requests import AUTHORIZED_AS, set_subject
 from esnode.agent.api.control_socket import Caller
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string, required_string
-from esnode.agent.api.routes import job_changes as _job_changes
-from esnode.agent.api.routes import job_files as _job_files
+from esnode.agent.api.routes import job_changes, job_files
 from esnode.agent.api.web import App, Request, Response, error_response, json_response
 from esnode.base.service_script import allow_jobs_command
 from esnode.base.user_checks import check_user_files
@@ -121,7 +120,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
 
 def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     """Add the job routes that require authorization."""
-    files = _job_files.JobFiles(workloads)
+    files = job_files.JobFiles(workloads)
     keeper = FileKeeper()
 
     @app.serve(SUBMIT_JOB)
@@ -177,7 +176,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         set_job_subject(request, job, f"purpose: {purpose}")
         document = describe_job(workloads.view(job.id))
         if not await workloads.deps.cluster.confirm_stop(job):
-            document["stop_warning"] = _job_changes.STOP_UNCONFIRMED
+            document["stop_warning"] = job_changes.STOP_UNCONFIRMED
         return document
 
     @app.serve(RESUME_JOB)
@@ -221,7 +220,7 @@ def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
     async def set_time_limit(request: Request) -> JobDocument:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
-        change = await _job_changes.set_time_limit(request, workloads, job.id)
+        change = await job_changes.set_time_limit(request, workloads, job.id)
         set_job_subject(request, job, change)
         return describe_job(workloads.view(job.id))
 
@@ -230,11 +229,11 @@ def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
         # The right to change the job in the path is the right to change its user's other jobs.
         owner = workloads.find(id_of(request.path_params["job"])).owner
         by = await authorize(request, owner)
-        return await _job_changes.change_many(request, workloads, owner, by)
+        return await job_changes.change_many(request, workloads, owner, by)
 
 
 def _add_file_and_log_routes(
-    app: App, workloads: WorkloadManager, files: _job_files.JobFiles
+    app: App, workloads: WorkloadManager, files: job_files.JobFiles
 ) -> None:
     @app.serve(DELETE_JOB_FILES)
     async def delete_files(request: Request) -> JobFileDeletion:

@@ -34,7 +34,7 @@ from esnode.jobs.cluster.queries.document import (
 from esnode.jobs.cluster.queries.listing_wire import JobListRequest
 from esnode.jobs.cluster.queries.tracing import trace
 from esnode.jobs.cluster.queue.folder_check import why_tied_to_node
-from esnode.jobs.cluster.service import MigrationRefused, MigrationService
+from esnode.jobs.cluster.service import ClusterJobService, MigrationRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.outbound import OutboundMigration
 from esnode.jobs.model.program import NO_PROGRAM
@@ -73,27 +73,25 @@ class _SchedulerPart(TypedDict, total=False):
 
 
 def add_migration_views(
-    app: App, migration_service: MigrationService, workloads: WorkloadManager
+    app: App, job_service: ClusterJobService, workloads: WorkloadManager
 ) -> None:
     """Add the public routes for migrations and the cluster-wide job list."""
 
     @app.serve(MIGRATIONS)
     async def migrations(request: Request) -> MigrationList:
-        now = migration_service.inbound.clock()
-        scheduled = migration_service.scheduler_migrations
+        now = job_service.inbound.clock()
+        scheduled = job_service.scheduler_migrations
         document: MigrationList = {
             "schema": MIGRATIONS.schema,
             "migrations": [
-                _describe(migration, workloads) for migration in migration_service.migrations()
+                _describe(migration, workloads) for migration in job_service.migrations()
             ],
-            "replacements": list(
-                map(describe_replacement, migration_service.replacer.known.values())
-            ),
+            "replacements": list(map(describe_replacement, job_service.replacer.known.values())),
             **(_SchedulerPart(scheduler_migrations=scheduled()) if scheduled else _SchedulerPart()),
-            "held": [describe_blocked(migration) for migration in migration_service.evacuator.held],
+            "held": [describe_blocked(migration) for migration in job_service.evacuator.held],
             "places": [
-                describe_reservation(reservation, migration_service.peers, now)
-                for reservation in migration_service.places()
+                describe_reservation(reservation, job_service.peers, now)
+                for reservation in job_service.places()
             ],
         }
         return document
@@ -106,12 +104,12 @@ def add_migration_views(
         job_id = job_id if re.fullmatch("[0-9a-z]{8,26}", job_id) else ""
         # The selection would tell a caller from whom names are hidden whose job is whose.
         user = "" if request.scope.get(HIDES_NAMES) else request.query_params.get("user", "")[:63]
-        if request.query_params.get("standalone") == "1" and migration_service.peers.own() is None:
+        if request.query_params.get("standalone") == "1" and job_service.peers.own() is None:
             return describe_standalone_jobs(
-                migration_service.listing, JobListRequest(is_all, job_id, user)
+                job_service.listing, JobListRequest(is_all, job_id, user)
             )
         try:
-            listing = await migration_service.listing.list_jobs(
+            listing = await job_service.listing.list_jobs(
                 is_all=is_all, rack=_rack_of(request), job_id=job_id, user=user
             )
         except PeerRequestFailed as failed:
@@ -120,15 +118,15 @@ def add_migration_views(
 
     @app.serve(QUEUE_SETTINGS)
     async def job_limits(request: Request) -> QueueSettings:
-        return describe_queue_settings(migration_service.peers.operator_commands().queue)
+        return describe_queue_settings(job_service.peers.operator_commands().queue)
 
     @app.serve(CLUSTER_GPUS)
     async def cluster_gpus(request: Request) -> ClusterGpus:
-        return await migration_service.gpus.list_gpus(_rack_of(request))
+        return await job_service.gpus.list_gpus(_rack_of(request))
 
 
 def add_migration_controls(
-    app: App, migration_service: MigrationService, workloads: WorkloadManager
+    app: App, job_service: ClusterJobService, workloads: WorkloadManager
 ) -> None:
     """Add the control routes for migration."""
 
@@ -136,14 +134,14 @@ def add_migration_controls(
     async def check_job(request: Request) -> JobCheck:
         spec = submitted_spec((await json_body(request)).get("spec"))
         owner = await owner_of(request_caller(request))
-        assert migration_service.scheduler.checker is not None
-        result = await migration_service.scheduler.checker.check(
+        assert job_service.scheduler.checker is not None
+        result = await job_service.scheduler.checker.check(
             spec, owner, is_fresh=True, needs_backup=True
         )
-        own_name = migration_service.scheduler.local_scheduler.node().name
+        own_name = job_service.scheduler.local_scheduler.node().name
         folder_warning = ""
         if own_name in result.able:
-            folder_warning = await why_tied_to_node(spec, owner, migration_service.outbound)
+            folder_warning = await why_tied_to_node(spec, owner, job_service.outbound)
         document: JobCheck = {
             "schema": CHECK_JOB.schema,
             "is_impossible": result.is_impossible,
@@ -170,16 +168,16 @@ def add_migration_controls(
         by = await authorize(request, job.owner)
         if is_dry_run:
             set_unchanged(request)
-            only_node = None if to is None else migration_service.find_node(to).node_id.hex()
+            only_node = None if to is None else job_service.find_node(to).node_id.hex()
             options = [
                 option
-                for option in await migration_service.rank_nodes(job, only_node or "")
+                for option in await job_service.rank_nodes(job, only_node or "")
                 if only_node in (None, option.node)
             ]
-            refusal = migration_service.outbound.refusal_reason(job)
+            refusal = job_service.outbound.refusal_reason(job)
             effect = effect_of_move(workloads, job) if job.is_live and not refusal else None
             return json_response(describe_options(job.id, options, refusal, effect=effect))
-        migration = await migration_service.send(job, to, by=by)
+        migration = await job_service.send(job, to, by=by)
         set_job_subject(request, job)
         return StartedMigrations(
             schema=MIGRATIONS.schema, migrations=[_describe(migration, workloads)]
@@ -190,8 +188,8 @@ def add_migration_controls(
     @app.serve(MIGRATION_OPTIONS)
     async def options(request: Request) -> MigrationOptions:
         job = workloads.find(id_of(request.path_params["job"]))
-        search = migration_service.scheduler.looked_for(job.id)
-        reason = migration_service.outbound.refusal_reason(job)
+        search = job_service.scheduler.looked_for(job.id)
+        reason = job_service.outbound.refusal_reason(job)
         if search is None:
             return describe_options(job.id, (), reason)
         return describe_options(
@@ -200,14 +198,14 @@ def add_migration_controls(
             reason,
             silent=search.silent,
             not_asked_count=search.not_asked_count,
-            age_seconds=migration_service.scheduler.clock() - search.at_seconds,
+            age_seconds=job_service.scheduler.clock() - search.at_seconds,
         )
 
     @app.serve(JOBS_THAT_STAY)
     async def blocked_jobs(request: Request) -> StayingJobList | Response:
         node = _node_of(request.path_params["node"])
         try:
-            blocked = await migration_service.staying.at(node)
+            blocked = await job_service.staying.at(node)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
         rows = [StayingJobRow(job=row.job, name=row.name, reason=row.reason) for row in blocked]
@@ -217,9 +215,7 @@ def add_migration_controls(
     async def drain_plan(request: Request) -> NodeDrainPlan | Response:
         node = _node_of(request.path_params["node"])
         try:
-            plan = await plan_drain(
-                migration_service.scheduler, node, migration_service.plan_scheduler_drain
-            )
+            plan = await plan_drain(job_service.scheduler, node, job_service.plan_scheduler_drain)
             steps = [
                 DrainStepRow(
                     job=step.job,
@@ -240,22 +236,22 @@ def add_migration_controls(
             _node_of(text) for text in request.query_params.get("nodes", "").split(",") if text
         ]
         try:
-            return await migration_service.recovery.plan(nodes)
+            return await job_service.recovery.plan(nodes)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, refusal_code(str(failed)))
 
     @app.serve(JOB_WHEREABOUTS)
     async def whereabouts(request: Request) -> JobWhereabouts:
         job = workloads.find(id_of(request.path_params["job"]))
-        records = await migration_service.ownership.whereabouts(job.id)
-        local_node = migration_service.peers.own()
-        return describe_whereabouts(job, local_node, records, migration_service.peers)
+        records = await job_service.ownership.whereabouts(job.id)
+        local_node = job_service.peers.own()
+        return describe_whereabouts(job, local_node, records, job_service.peers)
 
     @app.serve(JOB_TRACE)
     async def job_trace(request: Request) -> JobTrace:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
-        return describe_trace(job, await trace(job, migration_service.ownership))
+        return describe_trace(job, await trace(job, job_service.ownership))
 
 
 def _rack_of(request: Request) -> str:

@@ -12,7 +12,7 @@ from esnode.agent.api.access.requests import Origin
 from esnode.agent.api.web import App, Request, Response, error_response
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json, as_text
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 from esnode.jobs.cluster.queries.forwarding_wire import Reply
 from esnode.model.routes.cluster import READ_FROM_NODE
 from esnode.model.routes.route import Interface
@@ -22,7 +22,7 @@ READ = Call("node-read/1", as_text(), as_json(Reply))
 """The request is a path."""
 
 
-def add_peer_reads(app: App, peers: MigrationPeers) -> None:
+def add_peer_reads(app: App, peers: PeerAccess) -> None:
     """Add `GET /v1/control/nodes/ID?path=PATH`."""
 
     @app.serve(READ_FROM_NODE)

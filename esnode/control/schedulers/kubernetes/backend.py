@@ -11,8 +11,7 @@ from collections.abc import Collection
 from urllib.parse import quote
 
 from cluster.base.structs import replace
-from esnode.control.schedulers.kubernetes import gpu_sharing as _gpu_sharing
-from esnode.control.schedulers.kubernetes import objects
+from esnode.control.schedulers.kubernetes import gpu_sharing, objects
 from esnode.control.schedulers.kubernetes.api import NodeApi
 from esnode.control.schedulers.kubernetes.client import Object
 from esnode.control.schedulers.kubernetes.kai_gangs import KaiGangs
@@ -85,8 +84,8 @@ class KubernetesBackend:
         gpu_pods = [
             (pod, job)
             for pod, job in pods
-            if (_gpu_sharing.asks_for_gpus(pod) or {job.id, job.cgroup_id} & seen)
-            and not _gpu_sharing.is_reservation_pod(pod)
+            if (gpu_sharing.asks_for_gpus(pod) or {job.id, job.cgroup_id} & seen)
+            and not gpu_sharing.is_reservation_pod(pod)
         ]
         return [
             replace(job, gang="")
@@ -146,7 +145,7 @@ class KubernetesBackend:
             params = {"fieldSelector": f"spec.nodeName={name}", "resourceVersion": "0"}
             pods = (await self._api.request("GET", "/api/v1/pods", params=params))["items"] or ()
             free_gpus = capacities[name] - objects.gpu_requests(pods)
-            if _gpu_sharing.gpus_for_replacement(pod) <= free_gpus:
+            if gpu_sharing.gpus_for_replacement(pod) <= free_gpus:
                 return name
         raise SchedulerError("no other node with room for the pod was found")
 

@@ -16,7 +16,7 @@ from cluster.migration.ownership import JOB_ID
 from cluster.migration.policy import BlockedMigration
 from esnode.federation.calls import Call
 from esnode.federation.codecs import EMPTY_ROW, as_row
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
 
@@ -46,7 +46,7 @@ class BlockedJobs:
     work: WorkloadManager
     held: Callable[[], Sequence[BlockedMigration]]
     """Returns the evacuations that this node currently cannot carry out."""
-    peers: MigrationPeers
+    peers: PeerAccess
 
     def own(self) -> tuple[BlockedJob, ...]:
         """Return this node's blocked jobs."""

@@ -16,7 +16,7 @@ from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 from esnode.jobs.migration.admission import JobAdmission
 from esnode.jobs.migration.job_wire import JobTooLarge, decode_job, encode_job
 from esnode.jobs.model.ids import BadJobId, JobId, parse_job_id
@@ -53,7 +53,7 @@ class RoomRequests:
     """Both ends of the request."""
 
     admission: JobAdmission
-    peers: MigrationPeers
+    peers: PeerAccess
 
     async def ask_to_queue(self, job: Job, node: str) -> bool:
         """Return whether a peer will accept a queued job into its queue."""

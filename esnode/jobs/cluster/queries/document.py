@@ -22,7 +22,7 @@ from cluster.migration.destination import InboundReservation
 from cluster.migration.policy import BlockedMigration
 from cluster.migration.queue_rules import EVERY_USER, QueueRules
 from esnode.base.times import optional_utc_text
-from esnode.federation.peers import MigrationPeers, PeerNode
+from esnode.federation.peers import PeerAccess, PeerNode
 from esnode.jobs.cluster.queries.listing import ClusterJobs, JobLister
 from esnode.jobs.cluster.queries.listing_wire import (
     JobListRequest,
@@ -87,7 +87,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> MigrationRow:
 
 
 def describe_reservation(
-    place: InboundReservation, peers: MigrationPeers, now_seconds: float
+    place: InboundReservation, peers: PeerAccess, now_seconds: float
 ) -> ReservationRow:
     """Describe a reservation for an inbound job."""
     reservation = place
@@ -166,7 +166,7 @@ def describe_whereabouts(
     job: Job,
     own: PeerNode | None,
     known: Mapping[NodeId, PeerJobRecord | str],
-    peers: MigrationPeers,
+    peers: PeerAccess,
 ) -> JobWhereabouts:
     """Describe every node's record of a job."""
     return {

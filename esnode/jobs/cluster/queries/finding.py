@@ -14,7 +14,7 @@ from cluster.base.structs import dataclass, replace
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json
 from esnode.federation.fanout import NODE_SECONDS, by_name, unique_name
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.federation.service import refusal_code
 from esnode.jobs.cluster.queries.document import describe_cluster_jobs
 from esnode.jobs.cluster.queries.listing import JobLister
@@ -57,7 +57,7 @@ class JobFinder:
     """Asks every node. Backups stand in for the nodes that do not answer."""
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     listing: JobLister
     has_removed_nodes: Callable[[], bool]
 

@@ -20,7 +20,7 @@ from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json, or_empty
-from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerRequestFailed
 from esnode.jobs.cluster.queries.forwarding_wire import (
     VALID_SECONDS,
     Envelope,
@@ -55,7 +55,7 @@ class _Call:
     expires_at: float = inf
 
 
-async def forward(peers: MigrationPeers, to: NodeId, envelope: Envelope) -> Reply:
+async def forward(peers: PeerAccess, to: NodeId, envelope: Envelope) -> Reply:
     """Send a request to a peer and return its reply.
 
     Raises:
@@ -76,7 +76,7 @@ class ForwardedRequests:
     """Authorizes and runs the requests that peers forward to this node."""
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     admission: JobAdmission
     verify_operator: Callable[[Envelope, JobRequest], str]
     """Returns the signer's name, or raises `PeerFault`."""

@@ -12,7 +12,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.status.work import GpuCounts, WorkDigest
 from esnode.base.text import counted
 from esnode.federation.fanout import TIMED_OUT
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queries.job_speed import estimate_speed
 from esnode.jobs.cluster.queries.listing_wire import (
     LISTING,
@@ -95,7 +95,7 @@ class JobLister:
     """
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     clock: Callable[[], float]
     scheduler_jobs: Callable[[bool], list[ListedJob]] = lambda is_all: []
     """Returns this node's Slurm jobs or pods."""

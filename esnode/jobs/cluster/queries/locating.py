@@ -15,7 +15,7 @@ from cluster.base.rows import printable
 from esnode.base.times import utc_text
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json, as_text
-from esnode.federation.peers import MigrationPeers, PeerNode
+from esnode.federation.peers import PeerAccess, PeerNode
 from esnode.jobs.model.job import Job
 from esnode.model.documents.jobs import JobLocation, JobLocations
 from esnode.model.job_states import Phase
@@ -81,9 +81,7 @@ def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
     ]
 
 
-async def locate(
-    jobs: Iterable[Job], own: PeerNode, peers: MigrationPeers, text: str
-) -> JobLocations:
+async def locate(jobs: Iterable[Job], own: PeerNode, peers: PeerAccess, text: str) -> JobLocations:
     """Search every node; the document also names the nodes that did not respond."""
     matches = [(own, record) for record in matching(jobs, text)]
     replies, unreachable = await LOCATE.ask_all(peers, peers.others(), text)
@@ -101,7 +99,7 @@ async def locate(
     }
 
 
-async def find_name(peers: MigrationPeers, job_id: str) -> str:
+async def find_name(peers: PeerAccess, job_id: str) -> str:
     """Return the name of a job on another node; empty if no peer knows it."""
     replies, _ = await LOCATE.ask_all(peers, peers.others(), job_id)
     return next(

@@ -9,7 +9,7 @@ import msgspec
 from cluster.identity.chains import NodeIdentity
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json
-from esnode.federation.peers import MigrationPeers
+from esnode.federation.peers import PeerAccess
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.conflicts import checkpoint_directory, job_with_checkpoint
 from esnode.jobs.model.ids import is_job_id
@@ -35,7 +35,7 @@ CHECKPOINT_USER = Call("job-checkpoint-user/1", as_json(_Request), as_json(_Resp
 class CheckpointUsers:
     """Both sides of the request. A peer that does not answer counts as having no such job."""
 
-    def __init__(self, work: WorkloadManager, peers: MigrationPeers) -> None:
+    def __init__(self, work: WorkloadManager, peers: PeerAccess) -> None:
         self._work = work
         self._peers = peers
 

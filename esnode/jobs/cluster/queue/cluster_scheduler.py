@@ -27,7 +27,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.base.beat import until_snapshot
 from esnode.federation.fanout import ask_peers
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queue.feasibility import Feasibility, FeasibilityChecker, by_reason
 from esnode.jobs.cluster.queue.node_selection import (
     FreeGpus,
@@ -208,7 +208,7 @@ class ClusterScheduler:
     work: WorkloadManager
     local_scheduler: LocalScheduler
     curves: LearnedCurves = field(default_factory=LearnedCurves)
-    peers: MigrationPeers
+    peers: PeerAccess
     outbound: OutboundManager
     clock: Callable[[], float]
     unix_clock: Callable[[], float]

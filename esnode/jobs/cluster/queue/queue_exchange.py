@@ -23,7 +23,7 @@ from cluster.identity.chains import NodeIdentity
 from esnode.base.beat import until_snapshot
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queue.silent_jobs import SilentJobs
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
@@ -88,7 +88,7 @@ class QueueExchange:
 
     work: WorkloadManager
     scheduler: LocalScheduler
-    peers: MigrationPeers
+    peers: PeerAccess
     clock: Callable[[], float]
     roster: Callable[[], Sequence[PeerNode]]
     """Returns every admitted peer, also one that has been down since this agent's start."""

@@ -28,7 +28,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.base.beat import until_snapshot
 from esnode.base.user_checks import check_user_files, files_deadline
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery import backup_store
 from esnode.jobs.cluster.recovery.backups import (
     BACKUP,
@@ -131,7 +131,7 @@ class BackupSender:
     """
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     _sent: dict[JobId, _Sent] = field(default_factory=dict)
     _closing: dict[JobId, _Closing] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)

@@ -34,7 +34,7 @@ from cluster.migration.commands import Reclaim
 from cluster.migration.messages import REASON_CHARACTERS_MAX
 from esnode.base.beat import next_snapshot
 from esnode.base.thread_pools import thread_pool
-from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery.backups import JobBackup, recovery_records
 from esnode.jobs.cluster.recovery.outdated import OUTDATED_JOURNAL
 from esnode.jobs.cluster.recovery.ownership_wire import (
@@ -105,7 +105,7 @@ class OwnershipMonitor:
     """
 
     work: WorkloadManager
-    peers: MigrationPeers
+    peers: PeerAccess
     unix_clock: Callable[[], float]
     notify: Callable[[str, JobId, str], None]
     """Emits a job event, given its kind, the job and a message."""

@@ -8,8 +8,7 @@ from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.console.graphics import Graphic, bar
 from esnode.views.console.intents import Route, RowKey
 from esnode.views.console.panels import Page
-from esnode.views.console.screens import charts
-from esnode.views.console.screens import heat as _heat
+from esnode.views.console.screens import charts, heat
 from esnode.views.console.screens.cluster import open_node
 from esnode.views.console.screens.common import cap_ignorers, few
 from esnode.views.console.store import CLUSTER, CLUSTER_GPUS, Unavailable, View
@@ -36,7 +35,7 @@ def page(view: View) -> Page:
     offenders = cap_ignorers(view.store)
 
     def level(gpu: GpuRow) -> str:
-        is_hot = _heat.is_hot(gpu.get("thermal_level"))
+        is_hot = heat.is_hot(gpu.get("thermal_level"))
         if is_hot or gpu["node_name"] in offenders or level_of(gpu["state"]) == "critical":
             return "critical"
         return levels.get(gpu["uuid"], "ok" if gpu["state"] in GPU_STATES_IN_USE else "info")

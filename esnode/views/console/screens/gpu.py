@@ -9,8 +9,7 @@ from esnode.model.documents.status_rows import GpuProcessRow, ProcessOwnerRow
 from esnode.model.readings.gpu import ProcessOwner
 from esnode.views.console.graphics import Graphic, bar, gauge, sparkline
 from esnode.views.console.panels import Fact, Facts, Page
-from esnode.views.console.screens import charts
-from esnode.views.console.screens import heat as _heat
+from esnode.views.console.screens import charts, heat
 from esnode.views.console.screens.common import few, node_draw
 from esnode.views.console.screens.draw import with_current_draw
 from esnode.views.console.store import JOBS, POWER, SCHEDULER, STATUS, View
@@ -57,7 +56,7 @@ def throttling(gpu: GpuStatus) -> str | None:
 
 def gpu_level(gpu: GpuStatus) -> str:
     """Return the severity of a GPU's row."""
-    is_hot = _heat.is_hot(gpu.get("thermal_level"))
+    is_hot = heat.is_hot(gpu.get("thermal_level"))
     if is_hot or not gpu["up"] or _ecc(gpu, "uncorrected"):
         return "critical"
     reasons = gpu["health"]["throttle_reasons"] if "health" in gpu else None

@@ -2,7 +2,6 @@
 
 from esnode.base.text import duration, watts_text
 from esnode.model.documents.jobs import JobPowerCap, ListedJobRow
-from esnode.views.text.cluster_text import cell_text
 from esnode.views.text.text import one_line
 
 CLOCK_CAUSES = {
@@ -12,23 +11,6 @@ CLOCK_CAUSES = {
     "hardware": "throttled by a hardware slowdown; check the node's cooling and power supplies",
     "lock": "limited by a clock setting, so more power would not help",
 }
-_LIMIT_SOURCES = {
-    "rack": "the power budget",
-    "thermal": "thermal control",
-    "policy": "a policy",
-    "calibration": "a calibration",
-    "job": "its own power limit",
-    "device": "a GPU that rejects higher limits",
-    "heat": "heat",
-    "brake": "a power brake",
-    "hardware": "a hardware slowdown",
-    "other": "a limit set outside esnode",
-}
-
-
-def limit_source_text(source: str) -> str:
-    """Name what sets a job's power limit."""
-    return _LIMIT_SOURCES.get(source) or cell_text(source)
 
 
 def unused_gpus_text(job: ListedJobRow) -> str:

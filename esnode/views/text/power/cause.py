@@ -6,6 +6,23 @@ from esnode.model.documents.verdict import VerdictCause
 from esnode.views.text.cluster_text import cell_text, long_watts
 
 _NAMES_MAX = 3
+_LIMIT_SOURCES = {
+    "rack": "the power budget",
+    "thermal": "thermal control",
+    "policy": "a policy",
+    "calibration": "a calibration",
+    "job": "its own power limit",
+    "device": "a GPU that rejects higher limits",
+    "heat": "heat",
+    "brake": "a power brake",
+    "hardware": "a hardware slowdown",
+    "other": "a limit set outside esnode",
+}
+
+
+def limit_source_text(source: str) -> str:
+    """Name what sets a job's power limit."""
+    return _LIMIT_SOURCES.get(source) or cell_text(source)
 
 
 def down_text(nodes: list[str]) -> str:

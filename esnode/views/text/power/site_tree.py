@@ -174,7 +174,7 @@ def render_tree(rows: Sequence[SiteRow]) -> str:
     return table(head, list(map(cells, rows)), right=(1, 2, 3))
 
 
-def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str:
+def notes_of(row: SiteRow, write_watts: Callable[[int], str] = long_watts) -> str:
     """Describe what an operator should know about a budget."""
     if row.get("has_no_nodes"):
         return "no node in the cluster"
@@ -197,7 +197,7 @@ def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str
         ("limited to", row["limit_watts"]),
     ):
         if watts:
-            notes.append(f"{label} {watts_text(watts)}")
+            notes.append(f"{label} {write_watts(watts)}")
     if row["grade"] != "C" and (problem := row.get("problem")):
         notes.append(shortened(cell_text(problem), 80))
     if notices := row.get("notices"):

@@ -8,8 +8,7 @@ from esnode.model.documents.cluster import DomainSummary
 from esnode.model.documents.verdict import RackVerdict, VerdictCause, VerdictJob
 from esnode.model.readings.clock_causes import HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Painter, Units, cell_text, long_watts, plain
-from esnode.views.text.jobs.causes import limit_source_text
-from esnode.views.text.power.cause import cause_remedy, cause_text, down_text
+from esnode.views.text.power.cause import cause_remedy, cause_text, down_text, limit_source_text
 from esnode.views.text.power.draw import marked_draw
 from esnode.views.text.power.states import usable_prefix
 

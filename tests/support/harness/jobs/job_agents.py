@@ -11,7 +11,7 @@ from tests.support.harness.jobs.tagged_processes import find_tagged
 ENDED = ("succeeded", "failed", "stopped", "interrupted")
 
 
-def order(agent: AgentProcess, *arguments: str, code: int = 0) -> str:
+def job_command(agent: AgentProcess, *arguments: str, code: int = 0) -> str:
     """Run an `esnode job` command against this agent, and return all of its output."""
     done = run_esnode(
         agent.state_dir.parent, "--state-dir", str(agent.state_dir), "job", *arguments
@@ -30,7 +30,7 @@ def write_spec(agent: AgentProcess, text: str) -> str:
 def submit(agent: AgentProcess, script: str, more: str = "") -> str:
     """Submit a shell script as a job, and return the job's ID."""
     text = f"name: work\ncommand: [bash, -c, {json.dumps(script)}]\n{more}"
-    printed = order(agent, "submit", "--json", write_spec(agent, text))
+    printed = job_command(agent, "submit", "--json", write_spec(agent, text))
     return str(json.loads(printed)["id"])
 
 
