@@ -507,7 +507,7 @@ def option_rows(path: str, command: click.Command) -> list[tuple[str, str]]:
         describe_option(option)
         for option in command.params
         if isinstance(option, click.Option)
-        and not option.hidden
+        and (option.help or not option.hidden)  # a rare option is left out only of --help
         and omitted.isdisjoint(option.opts)
     ]
 

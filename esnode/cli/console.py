@@ -56,7 +56,7 @@ SCREEN_NAMES = (
 @click.option(
     "--operator-dir", metavar="DIR", help="Operator key; default ~/.config/esnode/CLUSTER."
 )
-@click.option("--caption-file", hidden=True, help="Show the content of this file below the header.")
+@click.option("--caption-file", hidden=True)  # the demo's text below the header
 @with_socket
 @with_overview_options
 @click.pass_context

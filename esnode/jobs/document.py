@@ -226,7 +226,7 @@ def describe_job(view: JobView) -> JobDocument:
         "checkpoint": _describe_checkpoint(view),
         "memory_limit_warning": _memory_limit_warning(view),
         "stop_warning": None,
-        "address": _address(view),
+        "address": address_of(view),
         "spec": None if spec is None else document_of(spec),
         "variables_digest": view.job.variables_digest or None,
         "are_files_deleted": None,
@@ -240,7 +240,7 @@ def describe_job(view: JobView) -> JobDocument:
     }
 
 
-def _address(view: JobView) -> str | None:
+def address_of(view: JobView) -> str | None:
     """Return this host and the port of a running job: that of its server's URL, or its own."""
     own_port = view.seen.port if view.seen and view.job.is_live else None
     spec = view.job.with_port(own_port).spec
@@ -311,6 +311,8 @@ def _resume_warning(view: JobView) -> str | None:
     if spec.checkpoint != "app" and not (spec.is_preemptible and is_training):
         return None
     stop = "a preemption" if spec.is_preemptible else "a stop or a migration"
+    if spec.is_instrumented and verdict.is_certain:  # one of several trainings may still resume
+        return f"{stop} makes the program start over: {verdict.reason}"
     return f"{stop} loses all work{verdict.caveat}: {verdict.reason}"
 
 

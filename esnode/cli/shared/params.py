@@ -59,6 +59,8 @@ def add_output_option(command: click.Command) -> None:
             expose_value=False,
             callback=lambda ctx, _, value: ctx.meta.update({_OUTPUT: value} if value else {}),
             help="Output format.",
+            # Beside `--log`, Slurm's users would take it for the job's output file.
+            hidden=any("--log" in param.opts for param in command.params),
         )
         command.params.insert(command.params.index(flag) + 1, option)
     if isinstance(command, click.Group):

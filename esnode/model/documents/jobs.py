@@ -249,6 +249,8 @@ class ListedJobRow(_JobFields):
     """The number of starts on all nodes. It appears from the second start."""
     shared_gpu_memory_bytes: NotRequired[int]
     """The GPU memory that a shared job has declared."""
+    address: NotRequired[str | None]
+    """The host and port of a running job with `adapter: engine`."""
     backup: NotRequired[HeldJobBackup]
     """Only for a job in the state `held`."""
     is_demand_assumed: NotRequired[bool]

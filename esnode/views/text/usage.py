@@ -61,6 +61,8 @@ def _latencies(row: ReportRow) -> tuple[float | None, float | None]:
 
 
 def _has_latency(document: UsageReport) -> bool:
+    if document["by"] == "account":  # a bill
+        return False
     return any(_latencies(row) != (None, None) for row in document["rows"])
 
 
@@ -175,7 +177,11 @@ def usage_notes(document: UsageReport, headings: Mapping[str, str] = _HEADINGS) 
             f"The total {headings['CHARGE']} needs gpu_price_per_hour, in one currency, "
             "on every node."
         )
-    if total["energy_kilowatt_hours"] is not None:
+    if document["by"] == "account":
+        if total["idle_gpu_hours"]:
+            billed = amount_text(total["gpu_hours"] - total["idle_gpu_hours"])
+            yield f"The total includes idle GPUs. Without them, it is {billed} GPU-hours."
+    elif total["energy_kilowatt_hours"] is not None:
         if total["cost"] is None:
             yield "Cost needs energy_price_per_kilowatt_hour, in one currency, on every node."
         if total["carbon_kilograms"] is None and "CO2 KG" in headings:

@@ -255,6 +255,7 @@ class _GpuCount(click.IntRange):
 @click.option(
     "--private-defaults",
     is_flag=True,
+    hidden=True,
     cls=_FlagOrVariable,
     envvar="ESNODE_PRIVATE_JOB_DEFAULTS",
     help="Use umask 077, and a private directory unless the command uses a local file, as before "
@@ -270,6 +271,7 @@ class _GpuCount(click.IntRange):
 @click.option(
     "--env-all",
     is_flag=True,
+    hidden=True,
     help="Pass your variables, except secrets, into a container too. Other jobs always get them.",
 )
 @click.option(

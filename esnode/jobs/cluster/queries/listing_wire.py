@@ -35,7 +35,7 @@ from esnode.base.oom import OOM_WARNING
 from esnode.base.times import optional_utc_text
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_row
-from esnode.jobs.document import JobView, describe_steps, state_word
+from esnode.jobs.document import JobView, address_of, describe_steps, state_word
 from esnode.jobs.inventory.pace import Training
 from esnode.jobs.model.gpu_use import GpuUseTotals
 from esnode.jobs.model.records import Result
@@ -137,6 +137,8 @@ class ListedJob:
     """The total run time of an ended job. Agents of 0.12.0 send it only after several attempts."""
     shared_mebibytes: Annotated[int | None, _COUNT] = None
     """The GPU memory that a shared job has declared."""
+    address: Annotated[str, text(300)] = ""
+    """The host and port of a running model server."""
 
     throttled_clock_percent: int | None = None
     """The lowest clock that heat or the hardware throttles."""
@@ -327,6 +329,7 @@ def listed(view: JobView) -> ListedJob:
         shared_mebibytes=None
         if shared_bytes is None
         else min(math.ceil(shared_bytes / _MEBIBYTE), _NUMBER_MAX - 1),
+        address=(spec and spec.adapter == "engine" and address_of(view)) or "",
         training=view.training,
         time_left_seconds=view.time_left_seconds,
         gpu_uuids=job.gpus if job.is_live and not view.is_settling else (),

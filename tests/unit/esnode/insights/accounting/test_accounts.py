@@ -53,3 +53,14 @@ def test_text_states_the_slowdown_and_no_gain_over_static_caps(tmp_path):
     assert "static" not in text
     assert "GAINED" not in text
     assert report["total"]["gained_points"] == 0
+
+
+def test_report_by_account_gives_the_hours_without_idle_gpus_and_no_hints(tmp_path):
+    store = UsageStore(tmp_path)
+    idle = {Bucket(1, Consumer("idle", "", "", ""), ""): Usage(7200, joules=3.6e6)}
+    store.add(job("1", joules=3.6e6) | idle, b"", accounts={("slurm", "1"): "physics"})
+
+    notes = " ".join(usage_notes(report_of(store, "account")))
+
+    assert "Without them, it is 1.00 GPU-hours" in notes
+    assert "Cost needs" not in notes

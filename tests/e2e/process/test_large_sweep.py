@@ -1,0 +1,91 @@
+"""Every job is found and counted beside a sweep that does not fit into a node's list."""
+
+import json
+import re
+import socket
+from contextlib import ExitStack
+
+import pytest
+
+from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.jobs.migration_racks import MovingRack
+from tests.support.harness.jobs.submitting_user import HERE, THERE, User
+
+pytestmark = [pytest.mark.process, pytest.mark.xdist_group("large sweep")]
+
+
+@pytest.fixture(scope="module")
+def rack(tmp_path_factory):
+    with ExitStack() as stack:
+        made = MovingRack(tmp_path_factory.mktemp("rack"), stack)
+        made.names = (HERE, THERE)
+        made.form()
+        yield made
+
+
+@pytest.fixture(scope="module")
+def sweep(rack, tmp_path_factory):
+    """Return the user, and the IDs by name. All runs wait on the node that is not asked."""
+    folder = tmp_path_factory.mktemp("sweep")
+    user = User(rack, folder)
+    (folder / "lr.txt").write_text("true\n" * 1000)
+    ended, _ = user.submit("--name=early", "--", "true", node=THERE)
+    user.wait_for(ended, "succeeded", THERE)
+    user.submit("--name=gate", "--", "sh", "-c", user.wait_for_go, node=THERE)
+    runs = user.job("submit", f"--node={THERE}", "--parsable", "--after=gate", "--each=lr.txt")
+    ids = {f"lr-{number}": job for number, job in enumerate(runs.stdout.split(), 1)}
+    yield user, ids | {"early": ended}
+    user.job("cancel", "--me")
+
+
+def page(rack, query):
+    return rack.agents[HERE].get(f"/?{query}", Accept="text/html").text
+
+
+@pytest.mark.parametrize(
+    ("name", "state"),
+    [("early", "Succeeded"), ("lr-1", "Queued"), ("lr-700", "Queued"), ("lr-1000", "Queued")],
+)
+def test_each_job_has_a_page_with_its_state(rack, sweep, name, state):
+    _, ids = sweep
+
+    wait_until(lambda: state in page(rack, f"job={ids[name]}"), seconds=30, why="the job's page")
+
+    assert name in page(rack, f"job={ids[name]}")
+
+
+def test_the_list_counts_every_waiting_job(rack, sweep):
+    wait_until(lambda: "1,000" in page(rack, "view=jobs"), seconds=30, why="the true count")
+
+    assert "early" in page(rack, "view=jobs")
+
+
+def test_a_range_selects_runs_by_their_number(sweep):
+    user, _ = sweep
+
+    printed = user.job("cancel", "--dry-run", "lr-[10-20,999]").stdout
+
+    assert sorted(map(int, re.findall(r"\(lr-(\d+),", printed))) == [*range(10, 21), 999]
+
+
+def test_the_list_gives_the_address_of_a_model_server(rack, sweep, tmp_path):
+    user, _ = sweep
+    spec = {
+        "name": "server",
+        "adapter": "engine",
+        "engine": {"kind": "vllm", "url": "http://127.0.0.1:$ESNODE_JOB_PORT"},
+        "command": ["sleep", "600"],
+    }
+    (tmp_path / "server.json").write_text(json.dumps(spec))
+    job, _ = user.submit(str(tmp_path / "server.json"), node=THERE)
+
+    def addresses():
+        listing = run_esnode(tmp_path, f"--state-dir={rack.state_dir(HERE)}", "jobs", "--json")
+        rows = json.loads(listing.stdout)["jobs"]
+        return {row["name"]: row["address"] for row in rows if "address" in row}
+
+    wait_until(addresses, seconds=60, why="the server's start")
+
+    address = json.loads(user.job("show", "--json", job).stdout)["address"]
+    assert addresses() == {"server": address}
+    assert address.startswith(socket.gethostname())
