@@ -165,6 +165,9 @@ OTHER_CASES = {
     "cluster issuer make": _RENEWAL,
     "config set": _SETUP,
     "config unset": _SETUP,
+    "job update": (
+        "e2e/process/test_job_update.py::test_a_corrected_run_keeps_its_log_and_its_successors"
+    ),
     "release": "e2e/process/test_release.py::test_release_closes_all_gpus_until_resume",
 }
 

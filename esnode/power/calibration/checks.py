@@ -93,7 +93,7 @@ def _check_gpu_poll_time(readings: Readings, result: Result | None) -> Finding:
     if not (gpus := readings.gpu_polls):
         return STOPPED
     if not all(gpus):
-        return None, "a GPU could not be read alone; upgrade and restart the power helper"
+        return None, "a GPU could not be read alone"
     slowest = max(gpus, key=median)
     seconds = median(slowest)
     text = f"the slowest GPU: {_format_timing(slowest)}"

@@ -106,6 +106,7 @@ def gpu_reading(index: int) -> GpuReading:
         pcie_link_width_max=16,
         pcie_replays_total=4,
         is_persistence_enabled=True,
+        compute_mode="DEFAULT",
         is_mig_enabled=False,
         unlisted_process_count=11,
         processes=(PROCESS,),

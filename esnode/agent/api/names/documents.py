@@ -23,8 +23,7 @@ _JOB = (
 _EVENT = "kind code node seen_by before after at subject_id step record"
 _INCIDENT = "symptom root_cause node gpu_id gpus"
 SAFE_KEYS = {
-    **dict.fromkeys(("JobSummary", "JobDocument", "ClusterJob", "ListedJobRow"), _JOB),
-    **dict.fromkeys(("JobRecord", "FoundJob"), _JOB),
+    **dict.fromkeys(("JobSummary", "JobDocument", "ClusterJob", "ListedJobRow", "FoundJob"), _JOB),
     **dict.fromkeys(("IncidentRow", "NodeIncident"), _INCIDENT),
     "BlockedMigrationRow": "cause job",
     "CheckpointProgress": "status",

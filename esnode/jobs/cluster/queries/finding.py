@@ -114,8 +114,8 @@ class JobFinder:
                 found["older_nodes"].append(node)
             else:
                 name = unique_name(self.peers, peer, namesakes[peer.name])
-                trouble = result.code or str(result)
-                found["silent_nodes"].append(node | {"name": name, "trouble": trouble})
+                reason = result.code or str(result)
+                found["silent_nodes"].append(node | {"name": name, "trouble": reason})
 
     async def _consult_listing(
         self, found: FoundJobs, others: Sequence[PeerNode], query: JobQuery

@@ -14,6 +14,7 @@ from esnode.jobs.placement.rules.filters import GpuRefusal, too_few
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.views.text.power.budget_advice import budget_advice
 from tests.support.builders.power_documents import slot_document
+from tests.support.fakes.agent_api import found_jobs
 
 HEADROOM = dict.fromkeys(
     ("usable_watts", "stranded_watts", "unreported_watts", "busy_reserve_watts"), 0
@@ -148,7 +149,7 @@ def test_one_setting_is_shown_and_a_secret_stays_masked(verb):
     ],
 )
 def test_completion_offers_what_the_command_takes(monkeypatch, words, start, expected):
-    rows = {"jobs": [{"name": "train"}], "nodes": [{"name": "n1"}], "racks": [{"id": "r01"}]}
+    rows = found_jobs([{"name": "train"}], nodes=[{"name": "n1"}], racks=[{"id": "r01"}])
     monkeypatch.setattr("esnode.client.request_document", lambda *_, **__: rows)
     monkeypatch.setenv("ESNODE_SOCKET", "/nonexistent/agent.sock")
 

@@ -12,7 +12,10 @@ from tests.support.fakes.agent_api import fake_agent
 
 JOBS = {
     "schema": "esnode.jobs/1",
-    "jobs": [{"name": "ticker"}, {"name": "train"}, {"name": "train"}, {"name": "a\x1b[2J"}],
+    "jobs": [
+        {"id": f"01{number}", "name": name, "phase": "running"}
+        for number, name in enumerate(("ticker", "train", "train", "a\x1b[2J"))
+    ],
 }
 
 

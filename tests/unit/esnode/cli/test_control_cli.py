@@ -15,7 +15,7 @@ import trio
 from click.testing import CliRunner, Result
 
 from esnode.agent.api.request_body import BadRequest
-from esnode.agent.api.routes.guardrails import PATH, add_guardrail_controls, add_guardrail_views
+from esnode.agent.api.routes.guardrails import add_guardrail_controls, add_guardrail_views
 from esnode.agent.api.web import App, Response
 from esnode.cli import cli
 from esnode.cli.control import status_lines
@@ -28,6 +28,8 @@ from esnode.control.kill_switch import read_pauses
 from esnode.control.stats import count_control
 from tests.support.builders.action_cases import proposal
 from tests.support.harness.control.executor_bench import Bench
+
+PATH = "/v1/control/rules"
 
 
 @pytest.fixture(autouse=True)

@@ -43,9 +43,9 @@ def test_recover_says_when_a_job_is_only_queued():
 
 def test_logs_name_the_nodes_whose_output_is_missing():
     def record(node, **more):
-        return {"node": node, "to_node": "", "to_name": "", "earlier_attempts": 0, **more}
+        return {"node": node, "to_node": None, "from_node": None, "earlier_attempts": 0, **more}
 
-    first = record("a", to_node="b", to_name="n2")
+    first = record("a", to_node_id="b", to_node="n2")
     assert lost_nodes([first, record("b", from_node="a", earlier_attempts=1)], {}) == ()
     assert lost_nodes([first, record("c", is_recovered=True)], {}) == ("n2",)
     assert lost_nodes([record("c", from_node="b", earlier_attempts=1)], {"b": "n2"}) == ("n2",)

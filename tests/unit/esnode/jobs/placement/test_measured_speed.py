@@ -16,7 +16,6 @@ from esnode.control.policy.tuner import Tuner
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import UsagePage, UsageQuery, UsageRow
 from esnode.jobs.cluster.queries.gpu_listing import gpu_state
-from esnode.jobs.cluster.queries.listing_wire import read_training, training_fields
 from esnode.jobs.hook.esnode_hook.step_clock import StepClock
 from esnode.jobs.hook.step_reports import StepReport
 from esnode.jobs.inventory.current import Inventory
@@ -181,10 +180,8 @@ def test_overdue_step_shows_its_age_and_a_stall_hides_the_speed():
     assert node.row.training.last_step_age_seconds is None
 
     node.run(46, is_hanging=True)
-    fields = training_fields(node.row.training)
-    (note,) = speed_notes([{"name": "train", "training": read_training(fields)._asdict()}])
+    (note,) = speed_notes([{"name": "train", "training": node.row.training._asdict()}])
     assert note.startswith("train: last step 46 s ago")
-    assert read_training(fields[:-1]).last_step_age_seconds is None
 
     node.run(100, is_hanging=True)
     assert node.row.speed_percent is None

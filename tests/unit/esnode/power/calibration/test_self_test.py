@@ -60,7 +60,6 @@ class Node(Machine):
     sync_seconds: float = 0.01
     prints_steps: bool = True
     gpu_poll_seconds: float = 0.01
-    has_older_helper: bool = False
     bmc_seconds: float | None = None
     clock_curve: tuple = ((0.2, 0.25), (0.43, 0.46), (1, 1))  # a B300 has 46% at 43% of its draw
     module_limit: int | None = None
@@ -96,7 +95,7 @@ class Node(Machine):
         return watts * (self.pulse_ratio if mode.startswith("pulse") else 1)
 
     async def read(self, device=""):
-        if device and not self.has_older_helper:
+        if device:
             await trio.sleep(self.gpu_poll_seconds if device == self.names[-1] else 0.01)
             return [one for one in await super().read() if one.device == device]
         if self.test.mode == "pin" and self.pin_stall_seconds > 0:
@@ -228,7 +227,6 @@ def test_defect_fails_its_check_and_no_other(name, defect):
             {"site_limit": 400, "clock_curve": ((0, 0.25), (1, 0.25))},
             ["speed", "clocks", "reserve"],
         ),
-        ({"gpus": 2, "rest": 700, "has_older_helper": True}, ["gpu_calls"]),
         ({"module_limit": 1000, "has_module_sensor": False}, ["module"]),
     ],
 )

@@ -13,6 +13,7 @@ from esnode.jobs.placement.rules.decide import (
     decide,
     explain_places,
 )
+from esnode.jobs.placement.rules.filters import BusyGpus
 from esnode.jobs.placement.rules.machine import NodeCapacity, PowerCapacity, release
 from esnode.jobs.placement.rules.preemption import Preemption, PreemptionHistory, PreemptionPolicy
 from esnode.jobs.placement.rules.request import ResourceRequest
@@ -58,6 +59,7 @@ def test_jobs_are_placed_in_queue_order() -> None:
         priority=3,
         lines=("needs 8 GPUs, and 0 of 8 are free: 8 are allocated to high",),
         kept_on="n1",
+        busy=BusyGpus(free_count=0, total_count=8),
     )
 
 
