@@ -14,9 +14,9 @@ import pytest
 
 from esnode.jobs.model.caller import CallerProcess
 from esnode.jobs.model.job import Owner
+from esnode.jobs.model.stored_scripts import checksum_of
 from esnode.jobs.model.submitted_files import file_variables
 from esnode.jobs.process.user_access import read_as
-from esnode.jobs.supervisor.submitted_files import checksum
 from tests.support.harness.agent.agents import needs_root, wait_until
 from tests.support.harness.jobs.job_processes import NOBODY, bench, is_alive
 
@@ -39,7 +39,7 @@ def public():
 
 def submitted(path):
     path.write_text("rate: 0.1")
-    return CallerProcess(0o022, {}, None, {str(path): checksum(str(path))}).variables()
+    return CallerProcess(0o022, {}, None, {str(path): checksum_of(path.read_bytes())}).variables()
 
 
 def submitted_script(path, text):
