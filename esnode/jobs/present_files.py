@@ -12,7 +12,8 @@ from esnode.jobs.model.project import NOT_STORED, Project, project_of
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.submitted_files import with_file_variables, with_project
 from esnode.jobs.process.file_versions import present_file_variables
-from esnode.jobs.process.project_access import PROGRAM_SECONDS, renew_project, why_cannot_mount
+from esnode.jobs.process.project_access import renew_project, why_cannot_mount
+from esnode.jobs.process.user_access import PROGRAM_SECONDS
 from esnode.jobs.project.renewal import Renewal
 from esnode.model.uncoded_text import is_time_limit_reason
 

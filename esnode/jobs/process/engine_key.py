@@ -76,7 +76,7 @@ def _key_lists(launch: _Launch, owner: Owner) -> Iterator[str]:
     yield launch.environment.get(_VARIABLE, "")
     for path in _values(launch.words, "--api-key-file"):
         with suppress(FolderHung):
-            content = read_as(owner, os.path.join(launch.folder, path)) or b""
+            content = b"".join(read_as(owner, [os.path.join(launch.folder, path)]).values())
             lines = content.decode(errors="replace").splitlines()
             yield from (line for line in lines if not line.startswith("#"))
 

@@ -7,7 +7,7 @@ always holds on shared storage, so an edit there never keeps a job from moving.
 All calls block, and raise `FolderHung`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import PurePath
 from typing import TypeAlias
 
@@ -27,13 +27,16 @@ Versions: TypeAlias = Mapping[str, tuple[str, ...]]
 def acceptable_versions(spec: JobSpec, owner: Owner, *, has_run: bool) -> Versions:
     """On the job's node: return the versions that another node may have."""
     caller = caller_process(dict(spec.environment))
+    # Installed software, such as conda's `conda.sh`, may differ between nodes.
+    compared = {
+        path: submitted
+        for path, submitted in caller.files.items()
+        if path in caller.scripts or (spec.workdir and PurePath(path).is_relative_to(spec.workdir))
+    }
+    checksums = _checksums(owner, compared)
     versions = {}
-    for path, submitted in caller.files.items():
-        # Installed software, such as conda's `conda.sh`, may differ between nodes.
-        is_of_project = spec.workdir is not None and PurePath(path).is_relative_to(spec.workdir)
-        if not (is_of_project or path in caller.scripts):
-            continue
-        present = _checksum(owner, path)
+    for path, submitted in compared.items():
+        present = checksums.get(path)
         is_code = path in caller.scripts or path.endswith(SCRIPT_SUFFIXES)
         # A file that the job keeps rewriting differs between any two looks.
         may_be_output = has_run and present != submitted and not is_code
@@ -44,16 +47,16 @@ def acceptable_versions(spec: JobSpec, owner: Owner, *, has_run: bool) -> Versio
 
 def first_other_version(versions: Versions, owner: Owner) -> str:
     """On another node: return the first file that is missing or differs; empty if none does."""
-    return next((path for path in versions if _checksum(owner, path) not in versions[path]), "")
+    checksums = _checksums(owner, versions)
+    return next((path for path in versions if checksums.get(path) not in versions[path]), "")
 
 
 def present_file_variables(spec: JobSpec, owner: Owner) -> dict[str, str]:
     """Record anew the files that the job's command names."""
     caller = caller_process(dict(spec.environment))
-    contents = {path: data for path in caller.files if (data := read_as(owner, path)) is not None}
+    contents = read_as(owner, caller.files)
     return file_variables(contents, caller.scripts, document_of(with_file_variables(spec, {})))
 
 
-def _checksum(owner: Owner, path: str) -> str | None:
-    content = read_as(owner, path)
-    return None if content is None else checksum_of(content)
+def _checksums(owner: Owner, paths: Collection[str]) -> dict[str, str]:
+    return {path: checksum_of(content) for path, content in read_as(owner, paths).items()}

@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from cluster.base import system
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.reserve import reserve_of
 from cluster.base.structs import replace
@@ -57,6 +56,7 @@ from esnode.jobs.process.output import mark_epoch, output_size
 from esnode.jobs.process.ports import JobPorts
 from esnode.jobs.process.resume_arguments import added_arguments
 from esnode.jobs.process.signal_handlers import flatten, process_tree
+from esnode.jobs.process.user_access import home_of
 from esnode.jobs.supervisor.state_file import STATE_FILE
 
 if TYPE_CHECKING:
@@ -157,7 +157,7 @@ class LocalProcesses:
                 job,
                 given,
                 folder,
-                _home(job),
+                home_of(job.owner),
                 (self.groups.kind, paths),
                 hides_other_gpus=is_confined,
                 inherited=inherit(job, folder / launch.WORK),
@@ -517,10 +517,3 @@ def _runs(job: Job) -> JobEpochs:
 def _is_of_attempt(state: launch.SupervisorState, job: Job) -> bool:
     """Return whether the state belongs to the current attempt."""
     return state.epoch == job.epoch and state.attempt in (None, job.attempt)
-
-
-def _home(job: Job) -> str:
-    try:
-        return system.find_user(job.owner.uid).pw_dir
-    except KeyError:
-        return "/"

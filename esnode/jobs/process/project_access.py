@@ -3,20 +3,15 @@
 All calls block, and raise `FolderHung`.
 """
 
-import json
-import os
-import subprocess
-import sys
-from collections.abc import Mapping, Sequence
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Any
 
-from esnode.base.user_folders import FolderHung, reach
+from esnode.base.user_folders import reach
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.program import PATH
 from esnode.jobs.model.project import is_marker, project_of
-from esnode.jobs.process.user_access import home_of, is_visible
+from esnode.jobs.process.user_access import PROGRAM, ask, ask_as, home_of, is_visible
 from esnode.jobs.project.renewal import Renewal
 from esnode.jobs.project.start import SubmittedFiles
 
@@ -24,9 +19,6 @@ OTHER_FOLDER = (
     "it has another folder of that name; to run a copy there, submit with --live-files or --node"
 )
 """Shown in public job lists, so it must not name the folder."""
-PROGRAM_SECONDS = 20.0
-"""Below the time that a client waits for a change."""
-_PROGRAM = Path(__file__).parents[1] / "supervisor" / "project_program.py"
 _GIT_VARIABLES = ("PATH", "HOME", "XDG_CONFIG_HOME", "GIT_CONFIG_GLOBAL")
 """They select git, and the user's own list of ignored files."""
 
@@ -57,7 +49,7 @@ def renew_project(job: Job) -> Renewal:
 def why_cannot_mount() -> str:
     """Return why this agent cannot mount a job's submitted files; empty if it can."""
     # Any folder serves as a mount point, because the program's mounts are private.
-    return str(_ask({"action": "try_mounts", "folder": str(_PROGRAM.parent)}, "/") or "")
+    return str(ask({"action": "try_mounts", "folder": str(PROGRAM.parent)}, "/") or "")
 
 
 def _ask_as_user(job: Job, action: str, **arguments: object) -> Any:
@@ -66,33 +58,6 @@ def _ask_as_user(job: Job, action: str, **arguments: object) -> Any:
     project = project_of(caller.project)
     for path in (*caller.files, *([project.marker] if project else [])):
         reach(path)
-    owner = job.owner
-    request = {
-        "action": action,
-        "uid": owner.uid,
-        "gid": owner.gid,
-        "groups": list(owner.groups) or [owner.gid],
-        "submitted": SubmittedFiles(job.id, caller.files, caller.scripts, caller.project),
-    }
-    return _ask(request | arguments, job.spec.workdir or "/")
-
-
-def _ask(request: Mapping[str, object], folder: str) -> Any:
-    """Return the program's reply; None if it fails."""
-    try:
-        done = subprocess.run(
-            [sys.executable, "-I", "-S", str(_PROGRAM)],
-            input=json.dumps(request).encode(),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            cwd="/",
-            # The user must not get the agent's variables. A Python may need this one to start.
-            env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
-            timeout=PROGRAM_SECONDS,
-            check=True,
-        )
-    except subprocess.TimeoutExpired:
-        raise FolderHung(folder) from None
-    except (OSError, subprocess.CalledProcessError):
-        return None
-    return json.loads(done.stdout)
+    submitted = SubmittedFiles(job.id, caller.files, caller.scripts, caller.project)
+    request = {"action": action, "submitted": submitted, **arguments}
+    return ask_as(job.owner, request, job.spec.workdir or "/")

@@ -3,34 +3,42 @@
 NFS may deny root, and root must not disclose what the user could not read.
 """
 
+import base64
 import contextlib
+import json
 import os
 import subprocess
+import sys
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Any
 
 from cluster.base import system
 from esnode.base.user_folders import FolderHung, reach
 from esnode.jobs.model.job import Owner
 from esnode.jobs.model.program import PATH
-from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX
-from esnode.jobs.project.files import read_small_file
+from esnode.jobs.project.files import read_small_files
 
-_TIMEOUT_SECONDS = 20.0
+PROGRAM = Path(__file__).parents[1] / "supervisor" / "project_program.py"
+PROGRAM_SECONDS = 20.0
+"""Below the time that a client waits for a change."""
 
 
 def is_writable(directory: str, owner: Owner) -> bool:
     """Raises `FolderHung`."""
     if _is_agents_user(owner):
         return os.path.isdir(directory) and os.access(directory, os.W_OK | os.X_OK)
-    return _run_as(owner, 'cd "$0" && test -w .', directory) is not None
+    return _passes_as(owner, 'cd "$0" && test -w .', directory)
 
 
-def read_as(owner: Owner, path: str) -> bytes | None:
-    """Return None for a file that is unreadable, too large or not regular. Raises `FolderHung`."""
-    reach(path)
-    if _is_agents_user(owner):
-        return read_small_file(path)
-    content = _run_as(owner, f'test -f "$0" && exec head -c {FILE_BYTES_MAX + 1} "$0"', path)
-    return content if content is not None and len(content) <= FILE_BYTES_MAX else None
+def read_as(owner: Owner, paths: Collection[str]) -> dict[str, bytes]:
+    """Leave out a file that is unreadable, too large or not regular. Raises `FolderHung`."""
+    for path in paths:
+        reach(path)
+    if not paths or _is_agents_user(owner):
+        return read_small_files(paths)
+    reply = ask_as(owner, {"action": "read", "paths": list(paths)}, min(paths)) or {}
+    return {path: base64.b64decode(content) for path, content in reply.items()}
 
 
 def is_visible(owner: Owner, path: str) -> bool:
@@ -42,7 +50,7 @@ def is_visible(owner: Owner, path: str) -> bool:
         return True
     if not _is_agents_user(owner):
         script = 'for folder in "${0%/*/*}" "${0%/*}"; do true <"$folder"; done; test -e "$0"'
-        return _run_as(owner, script, path) is not None
+        return _passes_as(owner, script, path)
     for folder in os.path.dirname(os.path.dirname(path)), os.path.dirname(path):
         with contextlib.suppress(OSError):
             os.close(os.open(folder, os.O_RDONLY | os.O_DIRECTORY))
@@ -57,28 +65,55 @@ def home_of(owner: Owner) -> str:
         return "/"
 
 
+def ask_as(owner: Owner, request: Mapping[str, object], folder: str) -> Any:
+    """Like `ask`, in a process that has become the user."""
+    user = {"uid": owner.uid, "gid": owner.gid, "groups": list(owner.groups) or [owner.gid]}
+    return ask({**request, **user}, folder)
+
+
+def ask(request: Mapping[str, object], folder: str) -> Any:
+    """Return the program's reply; None if it fails. Raises `FolderHung` for `folder`."""
+    try:
+        done = subprocess.run(
+            [sys.executable, "-I", "-S", str(PROGRAM)],
+            input=json.dumps(request).encode(),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            # The user must not get the agent's variables. A Python may need this one to start.
+            env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
+            timeout=PROGRAM_SECONDS,
+            check=True,
+        )
+    except subprocess.TimeoutExpired:
+        raise FolderHung(folder) from None
+    except (OSError, subprocess.CalledProcessError):
+        return None
+    return json.loads(done.stdout)
+
+
 def _is_agents_user(owner: Owner) -> bool:
     return os.geteuid() != 0 or owner.uid == 0
 
 
-def _run_as(owner: Owner, script: str, path: str) -> bytes | None:
-    """Return the output of a shell script whose `$0` is the path; None if it fails."""
+def _passes_as(owner: Owner, script: str, path: str) -> bool:
+    """Test a permission with a shell script whose `$0` is the path. A shell starts quickly."""
     try:
         done = subprocess.run(
             ["/bin/sh", "-c", script, path],
             stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             cwd="/",
             env={"PATH": PATH},
             user=owner.uid,
             group=owner.gid,
             extra_groups=owner.groups,
-            timeout=_TIMEOUT_SECONDS,
+            timeout=PROGRAM_SECONDS,
             check=False,
         )
     except subprocess.TimeoutExpired:
         raise FolderHung(path) from None
     except ValueError:  # the path contains a NUL character
-        return None
-    return None if done.returncode else done.stdout
+        return False
+    return done.returncode == 0

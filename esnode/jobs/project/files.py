@@ -2,6 +2,7 @@
 
 import os
 import stat
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX
@@ -39,6 +40,11 @@ def read_small_file(path: str) -> bytes | None:
     """Return only the content, or None where `read_version` does."""
     version = read_version(path)
     return None if version is None else version.content
+
+
+def read_small_files(paths: Iterable[str]) -> dict[str, bytes]:
+    """Return the content of each file that `read_small_file` can read."""
+    return {path: content for path in paths if (content := read_small_file(path)) is not None}
 
 
 def name_in(folder: str, path: str) -> str:

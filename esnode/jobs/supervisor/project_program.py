@@ -4,6 +4,7 @@ It reads one JSON request, becomes the job's user for good, and writes one JSON 
 has the launch file's `uid`, `gid` and `groups`, the `action`, and that action's own keys.
 """
 
+import base64
 import json
 import os
 import sys
@@ -14,6 +15,7 @@ for _ in "supervisor", "jobs", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
+from esnode.jobs.project.files import read_small_files  # noqa: E402  # needs the path
 from esnode.jobs.project.renewal import renew  # noqa: E402  # needs the path
 from esnode.jobs.project.start import SubmittedFiles, has_lost_file  # noqa: E402  # needs the path
 from esnode.jobs.supervisor.private_mounts import why_cannot_mount  # noqa: E402  # needs the path
@@ -27,6 +29,9 @@ def answer(request: dict[str, Any]) -> object:
         return why_cannot_mount(request["folder"])
     import_late_modules()
     take_user({"uid": request["uid"], "gid": request["gid"], "groups": request["groups"]})
+    if request["action"] == "read":
+        contents = read_small_files(request["paths"])
+        return {path: base64.b64encode(content).decode() for path, content in contents.items()}
     submitted = SubmittedFiles(*request["submitted"])
     if request["action"] == "find_lost":
         return has_lost_file(submitted)

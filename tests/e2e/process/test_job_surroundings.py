@@ -80,14 +80,14 @@ def test_only_the_job_sees_the_submitted_script_and_only_as_its_user(jobs, publi
 def test_the_agent_reads_no_file_that_the_jobs_user_could_not(public):
     (public / "a").write_text("text")
     user = Owner(uid=NOBODY, gid=NOBODY)
-    assert read_as(user, str(public / "a")) == b"text"
+    assert read_as(user, [path := str(public / "a")]) == {path: b"text"}
 
     os.chown(public / "a", 0, 4242)
     (public / "a").chmod(0o640)
     os.mkfifo(public / "pipe")
 
-    assert read_as(user, str(public / "a")) is read_as(user, str(public / "pipe")) is None
-    assert read_as(Owner(uid=NOBODY, gid=NOBODY, groups=(4242,)), str(public / "a")) == b"text"
+    assert read_as(user, [path, str(public / "pipe"), "a\0b"]) == {}
+    assert read_as(Owner(uid=NOBODY, gid=NOBODY, groups=(4242,)), [path]) == {path: b"text"}
 
 
 def test_files_are_compared_again_at_a_restart(jobs, public):
@@ -100,7 +100,8 @@ def test_files_are_compared_again_at_a_restart(jobs, public):
     jobs.wait_for_end(job)
     first, warning, second = jobs.output(job).splitlines()
     assert first == second == "start"
-    assert r"a\x1b[2J.yaml' has changed" in warning
+    assert "does not get the submitted version" in warning
+    assert warning.endswith(r"a\x1b[2J.yaml'")
 
 
 @needs_root
@@ -114,7 +115,7 @@ def test_files_are_compared_with_the_rights_of_the_jobs_user(jobs, public, mode,
     )
 
     assert jobs.wait_for_end(job).exit_code == 0
-    assert ("cannot be read" not in jobs.output(job)) is is_read
+    assert ("does not get the submitted version" not in jobs.output(job)) is is_read
 
 
 @pytest.mark.parametrize(
