@@ -7,7 +7,7 @@ extra_css:
 exclude_docs: |
   _tools/
 not_in_nav: |
-  decisions/0*.md
+  internals/decisions/0*.md
 validation:
   omitted_files: warn
   unrecognized_links: warn
@@ -86,10 +86,10 @@ nav:
       - State directory: state-directory.md
       - Compatibility: compatibility.md
   - For contributors:
-      - Architecture: architecture.md
+      - Architecture: internals/architecture.md
       - Power proofs and methods: internals/power-proofs.md
-      - Protocol: protocol.md
-      - Identity: identity.md
-      - Simulation: simulation.md
+      - Protocol: internals/protocol.md
+      - Identity: internals/identity.md
+      - Simulation: internals/simulation.md
       - Test coverage: internals/test-coverage.md
-      - Design decisions: decisions/index.md
+      - Design decisions: internals/decisions/index.md

@@ -44,7 +44,7 @@ Run the real cluster code in virtual time with seeded fault injection.
 For the options of power and migration scenarios, see `run power --help` and `run migration --help`.
 
 The scenario, node count and seed determine a run exactly.
-Exit codes: 0 success, 1 invariant violated, 2 usage error. See docs/simulation.md.
+Exit codes: 0 success, 1 invariant violated, 2 usage error. See docs/internals/simulation.md.
 """
 
 

@@ -1,4 +1,4 @@
-"""Datagram framing, authentication and replay protection. Layout: `docs/protocol.md`.
+"""Datagram framing, authentication and replay protection. Layout: `docs/internals/protocol.md`.
 
 The *envelope* is the header and signature around a gossip datagram's messages. Its *sender* is the
 node ID in the header, and its *source* is the network address that it came from. A *statement* is a

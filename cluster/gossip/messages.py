@@ -1,4 +1,4 @@
-"""Gossip message types; see `docs/protocol.md`.
+"""Gossip message types; see `docs/internals/protocol.md`.
 
 Nodes track each other with the SWIM protocol: they probe random members, and gossip what they
 learn. Pings and acks carry a `view_digest`, a hash of the sender's member records. If two digests

@@ -1,4 +1,4 @@
-"""Gossip message encoding; see `docs/protocol.md`.
+"""Gossip message encoding; see `docs/internals/protocol.md`.
 
 Messages are tagged positional arrays. New fields are appended and have defaults; unknown tags and
 extra fields are ignored. Invalid input raises only `DecodeError`.

@@ -1,4 +1,4 @@
-"""Private X.509 extensions: a stable format, described in `docs/identity.md`.
+"""Private X.509 extensions: a stable format, described in `docs/internals/identity.md`.
 
 The extensions hold a certificate's *terms*: what esnode needs to know beyond standard X.509, such
 as its kind and roles. An *invite* is a certificate with which new nodes issue their own, and an

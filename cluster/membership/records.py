@@ -4,7 +4,8 @@ In a *sync*, one node asks another for the records that it lacks. The request na
 it has by their *fingerprints* (`marks`), which are short hashes. The response is a list of *parts*:
 records, gossip *statements*, and a list of fingerprints that the responder *wants* in return.
 
-Streams, gossip and disk use the same bytes. Unknown kinds are skipped. See `docs/protocol.md`.
+Streams, gossip and disk use the same bytes. Unknown kinds are skipped. See
+`docs/internals/protocol.md`.
 """
 
 import hashlib

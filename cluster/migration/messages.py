@@ -1,4 +1,4 @@
-"""Migration protocol messages and their encoding; see `docs/protocol.md`.
+"""Migration protocol messages and their encoding; see `docs/internals/protocol.md`.
 
 A migration moves a job from its *source* node to a *destination*, in the order `Reserve`, `Stage`,
 `Commit`, `Settle`. Only the job's *owner* may run it. `Commit` passes ownership on with a signed

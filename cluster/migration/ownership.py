@@ -4,7 +4,8 @@ A migration moves a job from its *source* node to a *destination*. Only the job'
 it, and the token is the source's statement that the destination is now the owner. A job's *epoch*
 counts its changes of owner, so a newer token supersedes an older one.
 
-A token does not prove that its signer owned the job; `docs/protocol.md` has the threat model.
+A token does not prove that its signer owned the job; `docs/internals/protocol.md` has the threat
+model.
 """
 
 import hashlib

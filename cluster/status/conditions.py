@@ -1,6 +1,7 @@
 """Node conditions: what is wrong with a node, or worth knowing about it.
 
-`KIND_TRAITS` states the effects of each kind. `docs/architecture.md` has the steps for adding one.
+`KIND_TRAITS` states the effects of each kind. `docs/internals/architecture.md` has the steps for
+adding one.
 """
 
 from dataclasses import field

@@ -14,7 +14,7 @@ OTHER: Final = "other"
 
 _TAG_OFFSET = 54
 """Envelope (49), payload head (2), length of the message (2), head of its array (1).
-Layout: `docs/protocol.md`."""
+Layout: `docs/internals/protocol.md`."""
 _STATEMENT_TAG = 11
 _BYTES_LENGTHS = {0xC4: 1, 0xC5: 2}
 """Widths of the length fields of msgpack bin 8 and bin 16."""

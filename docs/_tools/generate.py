@@ -678,7 +678,7 @@ def _controllers() -> Iterator[tuple[str, bool]]:
 
 def render_architecture() -> str:
     """Return `architecture.md` with current lists of controllers. The rest is written by hand."""
-    page = (FOLDER / "architecture.md").read_text(encoding="utf-8")
+    page = (FOLDER / "internals/architecture.md").read_text(encoding="utf-8")
     controllers = sorted(set(_controllers()))
     for kind, is_advisory in (("Critical", False), ("Advisory", True)):
         names = ", ".join(f"`{name}`" for name, flag in controllers if flag == is_advisory)
@@ -687,7 +687,7 @@ def render_architecture() -> str:
 
 
 PAGES = {
-    "architecture.md": render_architecture,
+    "internals/architecture.md": render_architecture,
     "cli.md": render_cli,
     "http-api.md": render_http,
     "json.md": render_json,

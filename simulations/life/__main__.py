@@ -26,7 +26,7 @@ Run whole agents and the real commands through random operations and faults, in 
   python -m simulations life --seed 7 --steps 'budget n1 0.4 0 admin 8; down n2 kill' --verbose
 
 A failing seed is shrunk to a short sequence of steps that reproduces it.
-Exit codes: 0 success, 1 invariant violated, 2 usage error. See docs/simulation.md.
+Exit codes: 0 success, 1 invariant violated, 2 usage error. See docs/internals/simulation.md.
 """
 _STEPS_HEADING = """\
 steps, with their features. Give only the values. NODE, VIA (where the command runs) and TO are

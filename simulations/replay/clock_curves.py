@@ -1,7 +1,7 @@
 """Recorded SM clocks: (limit / uncapped draw, clock / highest clock).
 
-`docs/simulation.md` gives the sources. Below the lowest recorded limit, each curve is assumed to
-fall in a line to the GPU's lowest clock.
+`docs/internals/simulation.md` gives the sources. Below the lowest recorded limit, each curve is
+assumed to fall in a line to the GPU's lowest clock.
 """
 
 from esnode.model.speed_curves import H100_CLOCK, Points

@@ -1,7 +1,7 @@
 """A closed-loop model of four 8 x H100 nodes that serve an LLM or train.
 
 Limits build queues and stretch training, and the same limits always give the same scores.
-`docs/simulation.md` gives the source of each figure.
+`docs/internals/simulation.md` gives the source of each figure.
 """
 
 from collections import deque

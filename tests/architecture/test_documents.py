@@ -37,7 +37,7 @@ def generator() -> ModuleType:
 @pytest.mark.parametrize(
     "name",
     [
-        "architecture.md",
+        "internals/architecture.md",
         "configuration.md",
         "metrics.md",
         "../tests/reported-faults.md",

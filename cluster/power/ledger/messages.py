@@ -1,4 +1,4 @@
-"""Ledger protocol messages and their encoding; see `docs/protocol.md`.
+"""Ledger protocol messages and their encoding; see `docs/internals/protocol.md`.
 
 The members of a power budget (a *domain*) trade *shares* of it, and each records its balance in a
 *ledger*. Several messages carry a `row`: the sender's report of its account. An *epoch* is a period

@@ -22,7 +22,7 @@ _Count = Annotated[int, Meta(ge=1)]
 
 
 class JobSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One job. `docs/simulation.md` describes the fields."""
+    """One job. `docs/internals/simulation.md` describes the fields."""
 
     name: Annotated[str, Meta(pattern=r"\A[\w. -]{1,40}\Z")]
     nodes: Annotated[tuple[Annotated[int, Meta(ge=0)], ...], Meta(min_length=1)]
@@ -56,7 +56,7 @@ def read_case(path: Path) -> Case:
     try:
         case = convert(to_builtins(parse_json(read_file(path)), enc_hook=float), Case)
     except ValidationError as error:
-        raise BadDocument(f"{ascii(str(error))[1:-1]}; see docs/simulation.md") from None
+        raise BadDocument(f"{ascii(str(error))[1:-1]}; see docs/internals/simulation.md") from None
     if len(case.draw_ratios) % GPUS:
         raise BadDocument(f"draw_ratios needs {GPUS} values for each node")
     if len({job.name for job in case.jobs}) < len(case.jobs):

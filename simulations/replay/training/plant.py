@@ -1,6 +1,7 @@
 """A closed-loop model of synchronous training: a slow GPU delays its job, and the others wait.
 
-The same limits always give the same speeds. `docs/simulation.md` gives the source of each figure.
+The same limits always give the same speeds. `docs/internals/simulation.md` gives the source of each
+figure.
 """
 
 import random

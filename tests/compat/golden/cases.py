@@ -1,7 +1,7 @@
 """One case of every kind of thing that travels: its bytes, its value, and its plain fields.
 
 `value` is what this version's code makes of the bytes; `plain` is what somebody reads out of them
-who has `docs/protocol.md` and nothing else.
+who has `docs/internals/protocol.md` and nothing else.
 """
 
 from collections.abc import Callable

@@ -8,7 +8,7 @@ from tests.compat.golden.stream_cases import stream_cases
 
 PATH = Path(__file__).with_name("wire.txt")
 HEAD = """\
-# What travels between nodes, byte by byte; docs/protocol.md says how to read it.
+# What travels between nodes, byte by byte; docs/internals/protocol.md says how to read it.
 # Made by `python -m tests.compat.golden`. A changed line is a changed wire format: agents
 # out there would no longer understand it. Adding cases is fine.
 #

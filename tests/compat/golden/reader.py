@@ -1,4 +1,4 @@
-"""A second reader of the wire, made from `docs/protocol.md`.
+"""A second reader of the wire, made from `docs/internals/protocol.md`.
 
 Struct, msgpack and Ed25519 are all that it uses. Nothing of this project is imported here, so that
 the document and the code are held against each other. Every signature is checked; what comes out

@@ -1,4 +1,4 @@
-"""Encoded datagrams match the golden file and `docs/protocol.md`."""
+"""Encoded datagrams match the golden file and `docs/internals/protocol.md`."""
 
 import hashlib
 
