@@ -1,6 +1,6 @@
 """Draws the pictures in `docs/images`: `python docs/_tools/figures.py`. Needs the `figures` extra.
 
-The chart's figures are read from `benchmarks.md`. Each picture has its own background, so that it
+The chart's figures are read from the benchmark's table. Each picture has its own background, so it
 is legible on light and dark pages.
 """
 
@@ -27,7 +27,7 @@ _STYLE: dict[str, str | float] = {
 
 def _work_table() -> dict[str, dict[str, float]]:
     """Read the first table under "Work under a budget", by row and column."""
-    page = (_FOLDER / "benchmarks.md").read_text(encoding="utf-8")
+    page = (_FOLDER.parent / "tests/benchmarks/results/allocation.md").read_text(encoding="utf-8")
     section = page.partition("## Work under a budget\n")[2]
     table = next(block for block in section.split("\n\n") if block.startswith("|"))
     header, _, *rows = (
