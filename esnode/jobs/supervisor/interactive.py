@@ -13,12 +13,14 @@ import contextlib
 import json
 import os
 import signal
-import socket
 from abc import ABC, abstractmethod
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from esnode.base.clock import monotonic_seconds
 from esnode.jobs.supervisor.launch_file import Launch
+
+if TYPE_CHECKING:
+    import socket
 
 SOCKET_FILE = "terminal.sock"
 END_FILE = "terminal-end.json"
@@ -201,8 +203,10 @@ class InteractiveTerminal(Relay):
                 os.killpg(group, signal.Signals["SIG" + request["signal"]])
 
 
-def _listen() -> socket.socket:
+def _listen() -> "socket.socket":
     """Only the agent's user may connect. The agent decides who the client may be."""
+    import socket  # it takes 0.4 MiB, and most supervisors never listen
+
     for name in (SOCKET_FILE, END_FILE):
         with contextlib.suppress(FileNotFoundError):
             os.unlink(name)
