@@ -108,5 +108,5 @@ def test_throttle_ends_with_the_shadow_mode_of_the_last_node():
 
     limits = rack.play()
 
-    assert first_gpu(limits, 29, 30)[0] < FIRST_LIMIT_WATTS - 50
+    assert max(first_gpu(limits, 24, 30)) < 0.8 * first_gpu(limits, 20, 21)[0]
     assert min(first_gpu(limits, 40, 70)) > 1.25 * FIRST_LIMIT_WATTS

@@ -57,9 +57,10 @@ def test_checkpointing_job_that_exits_with_0_on_an_outside_signal_can_be_resumed
 
 def test_job_show_names_the_private_directory_and_hides_a_secret(agent):
     options = ("--name=hidden", "--env=HF_TOKEN=hf_abc", "--private-workdir")
-    job_command(agent, "submit", *options, "--", "true")
+    job_command(agent, "submit", *options, "--", "sleep", "600")
 
     shown = job_command(agent, "show", "hidden")
+    job_command(agent, "cancel", "hidden")
 
     assert "/work (private" in shown
     assert "HF_TOKEN" in shown

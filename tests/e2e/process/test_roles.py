@@ -42,9 +42,9 @@ ROOT_ONLY = {
 OWNER_ONLY = {
     *routes("GET", "/v1/jobs/{job}", "", "/logs", "/audit", "/trace"),
     *routes("POST", "/v1/jobs/{job}/", "stop", "resume", "move", "delete-files", "terminal"),
-    *routes("POST", "/v1/jobs/{job}/", "priority", "time-limit", "change-many", "exec"),
+    *routes("POST", "/v1/jobs/{job}/", "priority", "time-limit", "change-many", "exec", "update"),
 }
-TERMINAL = routes("POST", "/v1/jobs/{job}/", "terminal", "exec")
+NOT_FOR_ROOT = routes("POST", "/v1/jobs/{job}/", "terminal", "exec", "update")
 JOB_USER_POSTS = {
     *routes("POST", "/", "v1/jobs", "orchestrator/submit"),
     *routes("POST", "/v1/control/", "jobs/check", "jobs/forward", "policy/plan"),
@@ -152,7 +152,7 @@ def with_status(statuses, *wanted):
         (USER, ROOT_ONLY | OPERATOR_ONLY | OWNER_ONLY),
         (OWNER, ROOT_ONLY | OPERATOR_ONLY),
         (OPERATOR, ROOT_ONLY | OWNER_ONLY),
-        ("root", TERMINAL),
+        ("root", NOT_FOR_ROOT),
     ],
     ids=["job user", "owner", "node operator", "root"],
 )
@@ -203,7 +203,7 @@ def test_peers_serve_only_the_listed_routes(lab):
     assert served(read) == READ_BY_PEERS
     assert served(user) == served(root) == FORWARDED_FOR_ALL
     assert served(owner) == FORWARDED_FOR_ALL | FORWARDED_FOR_OWNER
-    assert served(key) == served(owner) - TERMINAL | {"POST /v1/scheduler/migrate"}
+    assert served(key) == served(owner) - NOT_FOR_ROOT | {"POST /v1/scheduler/migrate"}
     from_peer = [entry for entry in lab.audit(ON_N2) if entry.get("interface") == "peer"]
     assert {(USER, "n1", 403)} <= {(row["by"], row["address"], row["status"]) for row in from_peer}
 

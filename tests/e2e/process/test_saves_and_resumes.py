@@ -37,7 +37,8 @@ def agent(tmp_path_factory):
 
 def submit(agent, folder, *words):
     options = ("--json", "--instrument", "--checkpoint=out", "--preemptible", f"--workdir={folder}")
-    job = json.loads(job_command(agent, "submit", *options, *words))["id"]
+    document, *_notes = job_command(agent, "submit", *options, *words).splitlines()
+    job = json.loads(document)["id"]
     wait_until(lambda: "started" in output(agent, job), seconds=60, why="the start")
     return job
 

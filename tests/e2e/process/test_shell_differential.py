@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from esnode.jobs.model.project import STORE_PREFIX
 from tests.support.builders.shell_commands import CHOSEN_AFTERWARDS, DEVELOPED_WITH, FILES
 from tests.support.harness.agent.agents import REPOSITORY, esnode_command, running_agent, slowness
 from tests.support.harness.agent.forked_commands import forked_commands
@@ -115,6 +116,7 @@ class User:
         return {
             str(path): (path.stat().st_mode, path.is_file() and path.read_bytes())
             for path in self._project.rglob("*")
+            if STORE_PREFIX not in str(path)  # where a submission keeps the project
         }
 
 
