@@ -39,6 +39,7 @@ SAFE_KEYS = {
     "IncidentCause": "cause code",
     "JobConflict": "phase",
     "JobDirectory": "",
+    "JobLocation": "phase node node_name from_node to_node to_name progress_lost_at",
     "JobReadiness": "state",
     "LoggedRecord": "written_at",
     "MigrationRow": "cause outcome step job decision to_node to_name began_at ended_at down_since",

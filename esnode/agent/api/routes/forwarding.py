@@ -3,7 +3,7 @@
 import json
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar, cast
 
 import msgspec
 import trio
@@ -49,17 +49,42 @@ from esnode.jobs.cluster.queries.locating import LOCATE, locate, matching
 from esnode.jobs.cluster.service import ClusterJobService
 from esnode.jobs.model.job_query import JobQuery
 from esnode.jobs.model.name_patterns import is_pattern
-from esnode.model.documents.jobs import FoundJobs, JobAudit, JobLocations
+from esnode.model.documents.jobs import FoundJobs, JobAudit, JobIdentity, JobLocations
 from esnode.model.routes.jobs import FIND_JOBS, FORWARD_REQUEST, JOB_AUDIT, LOCATE_JOB
 from esnode.model.routes.route import Interface, Route
 
 AUDIT_ENTRIES_MAX = 200
 _SEARCH_CHARACTERS_MAX = 256
+_Found = TypeVar("_Found", FoundJobs, JobLocations)
 
 
 class _FindOptions(msgspec.Struct):
     me: bool = False
     wait: Annotated[float, msgspec.Meta(gt=0, le=60)] = 15.0
+
+
+async def _visible_part(
+    request: Request, route: Route[_Found], found: _Found, words: str
+) -> _Found:
+    """Hide the names in other users' jobs if the caller may not see them.
+
+    A name that the caller has given stays, because the command selects the job by that name.
+    """
+    if HIDES_NAMES not in request.scope:
+        return found
+    from esnode.agent.api.names.documents import without_names
+
+    # Thousands of jobs take long enough to delay the loop that lowers caps.
+    visible = await trio.to_thread.run_sync(
+        without_names, found, route.document, found["caller"], limiter=thread_pool(__name__)
+    )
+    given_names = set(words.lower().split())
+    for key in "jobs", "held":
+        jobs = cast("list[JobIdentity]", found.get(key, []))
+        for job, visible_job in zip(jobs, visible.get(key, []), strict=True):
+            if job["name"] in given_names:
+                visible_job["name"] = job["name"]
+    return cast("_Found", visible)
 
 
 def add_forwarding_routes(app: App, job_service: ClusterJobService, audit_folder: Path) -> None:
@@ -72,13 +97,14 @@ def add_forwarding_routes(app: App, job_service: ClusterJobService, audit_folder
         query = parse_query(request, JobQuery)
         options = parse_query(request, _FindOptions)
         caller = await name_of(request_caller(request).uid)
+        hides_names = HIDES_NAMES in request.scope
+        if hides_names and not options.me and query.users not in ("", caller):
+            raise NotAllowed("permission denied: other users' jobs are private on this site")
         # A pattern would let a caller spell out a hidden name.
-        may_reveal = query.users or is_pattern(query.words)
-        if options.me or (may_reveal and request.scope.get(HIDES_NAMES)):
-            if query.users and not options.me and caller not in query.users.split(","):
-                raise NotAllowed("permission denied: other users' jobs are private on this site")
+        if options.me or (hides_names and is_pattern(query.words)):
             query = msgspec.structs.replace(query, users=caller)
-        return await job_service.finder.find(query, caller, options.wait)
+        found = await job_service.finder.find(query, caller, options.wait)
+        return await _visible_part(request, FIND_JOBS, found, query.words)
 
     @app.serve(LOCATE_JOB)
     async def locate_job(request: Request) -> JobLocations | Response:
@@ -89,7 +115,7 @@ def add_forwarding_routes(app: App, job_service: ClusterJobService, audit_folder
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
         document = await locate(workloads.job_table, local_node, peers, text)
         document["caller"] = await name_of(request_caller(request).uid)
-        return document
+        return await _visible_part(request, LOCATE_JOB, document, text)
 
     @app.serve(FORWARD_REQUEST)
     async def forward_request(request: Request) -> Response:
