@@ -9,7 +9,7 @@ from typing import Any
 from esnode.jobs.model.batches import BATCH_JOBS_MAX, differences
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.spec_parser import document_of
-from esnode.sdk.base.errors import InvalidRequest
+from esnode.sdk.base.errors import InvalidRequest, Rejected
 from esnode.sdk.base.plan import Plan, Run
 from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.job_control import SPEC_BYTES_MAX, JobPlan, JobPlanner
@@ -52,7 +52,7 @@ def plan_jobs(
 ) -> JobBatchPlan:
     """Plan every job before any is submitted."""
     planner = JobPlanner(session, force=force)
-    plans = tuple(map(planner.plan, specs))
+    plans = tuple(_plan_one(planner, spec, index) for index, spec in enumerate(specs))
     if not plans:
         raise InvalidRequest("there is no job to submit")
     return JobBatchPlan(
@@ -60,3 +60,16 @@ def plan_jobs(
         warnings=tuple(dict.fromkeys(line for plan in plans for line in plan.warnings)),
         jobs=plans,
     )
+
+
+def _plan_one(planner: JobPlanner, spec: object, index: int) -> JobPlan:
+    """Say which of the many jobs is refused."""
+    if isinstance(spec, JobSpec):  # from `--each`, which names the line instead
+        return planner.plan(spec)
+    if not isinstance(spec, Mapping):
+        raise InvalidRequest(f"specs[{index}] is no job. Pass a list of dictionaries.")
+    try:
+        return planner.plan(spec)
+    except (InvalidRequest, Rejected) as error:
+        first, *rest = error.lines
+        raise type(error)(f"specs[{index}]: {first}", *rest) from None

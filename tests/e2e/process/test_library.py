@@ -15,7 +15,7 @@ import pytest
 
 from esnode.base.clock import unix_seconds
 from esnode.base.times import utc_text
-from esnode.sdk import Agent, Operator, Rejected, TimedOut
+from esnode.sdk import Agent, EsnodeError, Operator, Rejected, TimedOut
 from tests.support.harness.agent.agents import REPOSITORY, clean_environment, wait_until
 from tests.support.harness.power.power_racks import PowerRack
 from tests.support.harness.power.temporary_limits import is_within
@@ -233,6 +233,14 @@ def test_many_jobs_are_submitted_once_and_one_is_updated(operator):
     assert document["spec"]["command"] == ["echo", "129"]
     assert (document["spec"]["after"], document["spec"]["environment"]["A"]) == ([gate], "1")
     operator.apply(operator.plan_job_cancellation(gate), timeout_seconds=30)
+
+
+@pytest.mark.parametrize(
+    "bad", [{"name": "no-command"}, {"name": "a", "command": ["absent"]}, "true"]
+)
+def test_a_refusal_of_many_jobs_names_the_job(operator, bad):
+    with pytest.raises(EsnodeError, match=r"^specs\[1\]"):
+        operator.plan_jobs([{"name": "good", "command": ["true"]}, bad])
 
 
 def test_job_is_migrated_drained_stopped_and_cancelled_on_any_node(operator):
