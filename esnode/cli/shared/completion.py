@@ -126,7 +126,7 @@ def _ask(ctx: click.Context, what: str, start: str) -> set[str]:
 
         query = JobQuery(words=f"{start[:63]}*", ended=True, limit=_JOBS_PER_NODE_MAX)
         found = find_jobs(control_endpoint(ctx), query, timeout_seconds=ANSWER_SECONDS)
-        return {job["name"] for job in found["jobs"]}
+        return {job["name"] for job in found["jobs"]} | {job["name"] for job in found["held"]}
     cluster = fetch(query_endpoint(ctx), CLUSTER_STATUS, timeout_seconds=ANSWER_SECONDS)
     if what == "racks":
         return {str(rack["id"]) for rack in cluster["racks"]}

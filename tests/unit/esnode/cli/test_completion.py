@@ -64,6 +64,14 @@ def test_completion_offers_job_and_node_names(
         assert offered(words, place | {"ESNODE_AGENT": agent.url}) == names
 
 
+def test_completion_offers_the_jobs_of_a_node_that_is_down(place):
+    held = {"id": "019", "name": "tuning", "phase": "held", "user": "ada"}
+    with fake_agent(Path(place["ESNODE_STATE_DIR"]), answers={"/v1/jobs": (200, JOBS)}) as agent:
+        agent.found["held"] = [held]
+
+        assert offered("esnode job cancel t", place) == ["ticker", "train", "tuning"]
+
+
 @pytest.mark.parametrize("words", ["esnode job logs ", "esnode cluster drain "])
 def test_completion_is_silent_without_an_agent(place: dict[str, str], words: str) -> None:
     assert offered(words, place) == []
