@@ -1,7 +1,8 @@
 """Patterns for job names: shell wildcards, and ranges of numbers as in ``lr-[10-20]``. No I/O.
 
-Brackets hold numbers only if they have a `-` or a `,`, and a number of several digits. Otherwise
-they are a set of characters, so ``lr-[12]`` and ``lr-[0-9]*`` mean what they do in a shell.
+Brackets hold numbers only if they have a separator, and a number of several digits. Otherwise they
+are a set of characters, so ``lr-[12]`` and ``lr-[0-9]*`` mean what they do in a shell. A mistyped
+range, such as ``lr-[10..20]``, matches nothing: as a set it would select runs 1 and 2.
 """
 
 import re
@@ -10,7 +11,11 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import NamedTuple
 
-_NUMBERS = re.compile(r"\[(?=[0-9,-]*[,-])(?=[0-9,-]*[0-9]{2})([0-9]+(?:[,-][0-9]+)*)\]")
+_SEPARATOR = r"(?:[,:%\s-]|\.\.)"
+"""Only `,` and `-` are valid. The others come from the ranges of Slurm, Python and shells."""
+_NUMBERS = re.compile(
+    rf"\[(?=[^][]*{_SEPARATOR})(?=[^][]*[0-9]{{2}})([!^]?(?:[0-9]|{_SEPARATOR})+)\]"
+)
 _RANGE = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
 _DIGITS = re.compile("[0-9]{1,9}")
 
@@ -30,6 +35,11 @@ def is_pattern(text: str) -> bool:
 def has_ranges(pattern: str) -> bool:
     """Whether a pattern has numbers in brackets, which 0.12.0 would read as characters."""
     return bool(_parse(pattern)[1])
+
+
+def has_mistyped_range(pattern: str) -> bool:
+    """Whether a pattern has numbers in brackets that are no valid list of ranges."""
+    return not all(_parse(pattern)[1])
 
 
 def matches_name(pattern: str, name: str) -> bool:
@@ -72,10 +82,17 @@ def _numbers_in(name: str, start: int, ranges: tuple[_Range, ...]) -> Iterator[t
 
 @lru_cache(maxsize=4096)
 def _parse(pattern: str) -> tuple[tuple[str, ...], tuple[tuple[_Range, ...], ...]]:
-    """Return the texts around the bracketed numbers, and those. A bad range matches nothing."""
+    """Return the texts around the bracketed numbers, and those numbers."""
     parts = _NUMBERS.split(pattern.lower())
-    numbers = []
-    for listed in parts[1::2]:
-        found = filter(None, map(_RANGE.fullmatch, listed.split(",")))
-        numbers.append(tuple(_Range(int(m[1]), int(m[2] or m[1]), len(m[1])) for m in found))
-    return tuple(parts[::2]), tuple(numbers)
+    return tuple(parts[::2]), tuple(map(_ranges_in, parts[1::2]))
+
+
+def _ranges_in(listed: str) -> tuple[_Range, ...]:
+    """Return no range if any is invalid."""
+    ranges = []
+    for text in listed.split(","):
+        found = _RANGE.fullmatch(text)
+        if found is None or int(found[1]) > int(found[2] or found[1]):
+            return ()
+        ranges.append(_Range(int(found[1]), int(found[2] or found[1]), len(found[1])))
+    return tuple(ranges)

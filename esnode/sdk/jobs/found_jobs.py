@@ -13,12 +13,15 @@ import msgspec
 
 from cluster.base import system
 from cluster.base.structs import dataclass
+from esnode.base.inputs.errors import shortened
 from esnode.client import AgentRefused, AgentUnreachable
 from esnode.client.routes import fetch
 from esnode.jobs.model.job_query import WORDS_CHARACTERS_MAX, JobQuery
+from esnode.jobs.model.name_patterns import has_mistyped_range
 from esnode.model.documents.jobs import AnyJob, ClusterJob, FoundJob, FoundJobs, QueriedNode
 from esnode.model.job_states import SENT_PHASES, JobState, Phase
 from esnode.model.routes.jobs import FIND_JOBS, NODE_JOBS
+from esnode.sdk.base.errors import InvalidRequest
 from esnode.sdk.jobs.jobs import fetch_cluster_jobs, user_of
 
 if TYPE_CHECKING:
@@ -79,6 +82,11 @@ def query_of(
     words: Sequence[str] = (), users: Iterable[str] = (), *, ids: bool = False, ended: bool = False
 ) -> JobQuery:
     """Build a query. Too many words for one request select every name, so filter the result."""
+    for word in filter(has_mistyped_range, words):
+        raise InvalidRequest(
+            f"the brackets of {shortened(word)!r} hold no range of numbers. Write [10-20] or "
+            "[1,5,10-12], with the lower number first and without spaces."
+        )
     text = " ".join(words)
     is_usable = len(text) <= WORDS_CHARACTERS_MAX and all(len(word.split()) == 1 for word in words)
     return JobQuery(words=text * is_usable, users=",".join(sorted(users)), ids=ids, ended=ended)

@@ -11,6 +11,7 @@ from cluster.base.structs import replace
 from esnode.client import AgentRefused, AgentUnreachable
 from esnode.client.routes import fetch
 from esnode.jobs.model.job_query import JobQuery
+from esnode.jobs.model.name_patterns import is_pattern
 from esnode.model.documents.jobs import AnyJob, ClusterJob, FoundJobs, JobIdentity
 from esnode.model.documents.migrations import JobTrace
 from esnode.model.job_states import OWNED_PHASES, JobState
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 
 def locate_job(session: Session, text: str, *, with_history: bool = False) -> LocatedJob:
     """Return the job that a name or id refers to; there must be exactly one."""
+    if is_pattern(text):
+        raise Rejected(f"{text!r} is a pattern, but one job is needed here. Give its name or ID.")
     jobs, unreachable = search_jobs(session, text, with_history=with_history)
     if not jobs:
         check_not_held(session.endpoint, text)

@@ -9,9 +9,10 @@ from esnode import client
 from esnode.cli.jobs.client import find_job
 from esnode.client import AgentEndpoint
 from esnode.model.routes.jobs import FIND_JOBS
-from esnode.sdk.base.errors import NotAllowed, Unreachable
+from esnode.sdk.base.errors import InvalidRequest, NotAllowed, Rejected, Unreachable
 from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.job_control import plan_stop
+from esnode.sdk.jobs.job_selection import select_jobs
 from tests.support.fakes.agent_api import found_jobs
 
 
@@ -103,3 +104,30 @@ def test_own_job_on_a_dead_node_is_named_although_the_keys_are_unreadable(
 
     with pytest.raises(Unreachable, match=r"job 00 \(train\) is on n2"):
         plan_stop(cluster("ada held n2", "bob running n1"), "train", "cancel", "")
+
+
+@pytest.mark.parametrize(
+    "brackets",
+    [
+        "5-12,",
+        "10, 20",
+        "10 - 20",
+        "10..20",
+        "10:20",
+        "10-20:2",
+        "1-15%4",
+        "10-",
+        "!10-20",
+        "20-10",
+    ],
+)
+def test_a_mistyped_range_is_refused_and_selects_no_other_runs(cluster, brackets):
+    session = cluster("ada running n1")
+
+    with pytest.raises(InvalidRequest, match=r"no range of numbers.*\[1,5,10-12\]"):
+        select_jobs(session, [f"lr-[{brackets}]"], ["ada"], None)
+
+
+def test_a_command_for_one_job_says_that_it_takes_no_pattern(cluster):
+    with pytest.raises(Rejected, match="is a pattern"):
+        plan_stop(cluster("ada running n1"), "tr*", "end", "")

@@ -26,6 +26,8 @@ def numbers_of(pattern, names=SWEEP):
         ("*[10-12]", [10, 11, 12]),
         ("lr-1[00-02]", [100, 101, 102]),
         ("lr-[20-10]", []),
+        ("lr-[10..20]", []),
+        ("lr-[5-12,]", []),
         ("lr-[1-999999999]", range(1, 131)),
     ],
 )
@@ -34,7 +36,8 @@ def test_a_range_selects_whole_numbers(pattern, numbers):
 
 
 @pytest.mark.parametrize(
-    "pattern", ["lr-[1-3]", "lr-[12]", "lr-[135]", "lr-[0-9]*", "l[qr]-?", "["]
+    "pattern",
+    ["lr-[1-3]", "lr-[12]", "lr-[135]", "lr-[0-9]*", "l[qr]-?", "[", "lr-[!12]", "lr-[12.]*"],
 )
 def test_a_set_of_characters_keeps_its_meaning(pattern):
     assert not has_ranges(pattern)
