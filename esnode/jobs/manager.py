@@ -203,9 +203,9 @@ class WorkloadManager:
         """Wait until an inference server is idle. The caller must apply a timeout."""
         await self.deps.drain(self._with_port(job))
 
-    async def wait_for_backup(self, job: Job) -> None:
-        """Wait until a peer holds the job's spec, or the first attempt to find one has failed."""
-        await self.deps.cluster.wait_for_backup(job)
+    async def wait_for_backup(self, job: Job) -> bool:
+        """Wait briefly for a peer to store the spec. False if a recovery could use an older one."""
+        return await self.deps.cluster.wait_for_backup(job)
 
     async def run(self) -> None:
         """Manage jobs until cancelled; running jobs outlive the call."""
@@ -683,6 +683,9 @@ class WorkloadManager:
             await self._preempt(request)
         for chosen in decided.starts:
             await self._start(chosen)
+        started = (self.job_table.get(chosen.job) for chosen in decided.starts)
+        if any(job and job.is_live and job.shares_gpu for job in started):
+            self.wake()  # other jobs can join a GPU only in the pass after its first job's start
 
     async def _preempt(self, request: PreemptionRequest) -> None:
         deps = self.deps

@@ -362,7 +362,7 @@ def _checkpoint_transfer(
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         rng=random.Random(secrets.randbits(64)),
-        kept_job=lambda job: local_scheduler.kept.get(job),
+        kept_job=local_scheduler.inbound_job,
         settings=FetchSettings(rate_bytes_per_second_max=rate),
     )
     server = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)

@@ -76,8 +76,8 @@ class InCluster:
     def backup_of(self, job: Job) -> tuple[str, str]:
         return self._service.backups.status(job)
 
-    async def wait_for_backup(self, job: Job) -> None:
-        await self._service.backups.wait(job)
+    async def wait_for_backup(self, job: Job) -> bool:
+        return await self._service.backups.wait(job)
 
     async def confirm_stop(self, job: Job) -> bool:
         return await self._service.backups.confirm_stop(job)

@@ -175,8 +175,6 @@ class JobAdmission:
             return refusal
         if not self.work.gate.is_open:
             return f"job starts are blocked on the node: {self.work.gate.reason}"
-        if self.scheduler.queue.expects_handover(JobId(job), self.unix_clock()):
-            return ""  # the job joins the queue, and needs no capacity
         decoded = decode_job(work)
         stored_job = Job(
             id=JobId(job),
@@ -187,6 +185,9 @@ class JobAdmission:
             waits_since_unix_seconds=decoded.waits_since_unix_seconds,
         )
         now = self.unix_clock()
+        if self.scheduler.queue.expects_handover(stored_job.id, now):
+            self.scheduler.joining[stored_job.id] = stored_job
+            return ""
         job_table = self.work.job_table
         snapshot = self.work.snapshot
         refusals = self.scheduler.keep_place(stored_job, job_table, snapshot, now)

@@ -21,6 +21,7 @@ from esnode.base.inputs.errors import shortened_list
 from esnode.base.text import counted
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
+from esnode.jobs.model.outcome import retry_in_seconds
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.at_most_gate import AtMostGate
 from esnode.jobs.placement.cluster_side import ClusterSide, Standalone
@@ -187,7 +188,9 @@ class ClusterQueue:
             partial(self._is_stuck, machine),
             now,
         )
-        self._regroup(job_table, left_out.union(self.at_most.reasons), now)
+        # No record marks the end of a retry's delay, so only this set tells `_regroup` of it.
+        delayed = (job.id for job in job_table.held(Phase.QUEUED) if retry_in_seconds(job, now))
+        self._regroup(job_table, left_out.union(self.at_most.reasons, delayed), now)
         self._pass_over_stalled(now)
         staying = (job for job in job_table.occupying() if job.id not in self.leaving)
         placed = {job.id: job for job in (*reserved, *staying)}

@@ -68,8 +68,8 @@ class ClusterSide(Protocol):
     def backup_of(self, job: Job) -> tuple[str, str]:
         """Return the peer that holds the job's spec, or else why no peer does."""
 
-    async def wait_for_backup(self, job: Job) -> None:
-        """Wait until a peer holds the job's spec, or the first attempt to find one has failed."""
+    async def wait_for_backup(self, job: Job) -> bool:
+        """Wait briefly for a peer to store the spec. False if a recovery could use an older one."""
 
     async def confirm_stop(self, job: Job) -> bool:
         """Wait briefly for a peer to store that the job is stopped, and return whether one has."""
@@ -135,8 +135,8 @@ class Standalone:
     def backup_of(self, job: Job) -> tuple[str, str]:
         return "", ""
 
-    async def wait_for_backup(self, job: Job) -> None:
-        pass
+    async def wait_for_backup(self, job: Job) -> bool:
+        return True
 
     async def confirm_stop(self, job: Job) -> bool:
         return True  # without peers, no backup could start the job again

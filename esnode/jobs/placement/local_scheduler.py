@@ -112,6 +112,8 @@ class LocalScheduler:
     curves: LearnedCurves = field(default_factory=LearnedCurves)
     kept: dict[JobId, Job] = field(default_factory=dict)
     """Reservations for inbound jobs, counted as running."""
+    joining: dict[JobId, Job] = field(default_factory=dict)
+    """The inbound jobs that only join this node's queue, and so reserve nothing."""
     rooms: dict[JobId, RoomRequest] = field(default_factory=dict)
     """The requests to preempt here for jobs that must leave their GPUs."""
     policy: PreemptionPolicy = field(default_factory=PreemptionPolicy)
@@ -243,6 +245,7 @@ class LocalScheduler:
         # `why_off` is empty if preemption is allowed, or is only blocked for now.
         why_off = no_preemption_reason if is_off else ""
         over_limit = self._over_limit(decisions, job_table, machine)
+        early = _joining_new_gpus(decisions, machine)
         for decision in decisions:
             job_id = JobId(decision.job)
             match decision:
@@ -252,6 +255,8 @@ class LocalScheduler:
                     preemptions.append(self._follow_room(decision, job_table, age_seconds))
                 case Placed() if job_id in over_limit:
                     waits[job_id] = (over_limit[job_id],)
+                case Placed() if job_id in early:
+                    waits[job_id] = ("waiting for its turn on a GPU that has just become shared",)
                 case Placed():
                     self._preempting_nodes.pop(job_id, None)
                     starts.append(self._start_of(decision, machine, snapshot))
@@ -517,7 +522,12 @@ class LocalScheduler:
     def drop_place(self, job_id: JobId) -> None:
         """Release a reservation."""
         self.kept.pop(job_id, None)
+        self.joining.pop(job_id, None)
         self.queue.cluster.note_queue_change()
+
+    def inbound_job(self, job_id: JobId) -> Job | None:
+        """Return a job that this node has agreed to take, with or without capacity."""
+        return self.kept.get(job_id) or self.joining.get(job_id)
 
     def expect(self, job_id: JobId) -> None:
         """Put an arriving job first in the queue if it has reserved capacity.
@@ -561,6 +571,23 @@ def _reserved_ahead_of(
         if isinstance(decision, Waiting) and decision.kept_on:
             reserved.append(decision.job)
     return []
+
+
+def _joining_new_gpus(decisions: Sequence[Decision], machine: NodeCapacity) -> set[str]:
+    """Return the jobs that would join a GPU which becomes shared only in this pass.
+
+    The cluster's order has not handed out the room on such a GPU yet, so they wait for the next
+    pass. Otherwise they would pass the jobs of all other nodes.
+    """
+    not_shared = {gpu.uuid for gpu in machine.gpus if not gpu.is_shared}
+    taken: set[str] = set()
+    jobs = set()
+    for decision in decisions:
+        if isinstance(decision, Placed):
+            if taken.intersection(decision.gpus):
+                jobs.add(decision.job)
+            taken |= not_shared.intersection(decision.gpus)
+    return jobs
 
 
 def _without_preemption(machine: NodeCapacity) -> NodeCapacity:

@@ -62,9 +62,11 @@ def plan_update(
     except SpecRefused as refused:
         raise InvalidRequest(*refused.lines) from None
     advice = "The job was not updated. To wait for a node that joins later, add --force."
+    # The check runs as the caller, and its advice would hide the agent's refusal of another user.
+    is_checked = not (force or job.other_user)
     return UpdatePlan(
         steps=(f"change {', '.join(changes)} of {job.label}",),
-        warnings=() if force else tuple(feasibility_warnings(session.endpoint, spec, advice)),
+        warnings=tuple(feasibility_warnings(session.endpoint, spec, advice)) if is_checked else (),
         job=job,
         changes=changes,
         restart=restart,

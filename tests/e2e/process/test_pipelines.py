@@ -91,3 +91,23 @@ def test_a_sweep_is_checked_whole_and_runs_three_at_a_time_on_all_nodes(machine)
     events = machine.run(BOB, "cat summary").split()
     assert len(events) == 16
     assert max(2 * events[:end].count("+") - end for end in range(16)) == 3
+
+
+def test_only_its_own_user_updates_a_job_on_any_node(machine):
+    submit = "esnode job submit --parsable --node n0"
+    gate = machine.run(ADA, on("n0", f"{submit} -- sleep 600 2> /dev/null")).strip()
+    job = machine.run(ADA, on("n0", f"{submit} --after {gate} -- echo old 2> /dev/null")).strip()
+
+    # Root has the cluster's operator key.
+    for user in BOB, "root":
+        for node in "n0", "n1":
+            for change in "-- echo other", "--env BASH_ENV=other":
+                refused = machine.attempt(user, on(node, f"esnode job update {job} {change}"))
+                assert refused.returncode == 4, (user, node, refused.stdout)
+    spec = json.loads(machine.run(ADA, on("n0", f"esnode job show --json {job}")))["spec"]
+    machine.run(ADA, on("n1", f"esnode job update {job} -- echo new"))
+    updated = json.loads(machine.run(ADA, on("n0", f"esnode job show --json {job}")))["spec"]
+    machine.run(ADA, on("n0", f"esnode job cancel {job} {gate}"))
+
+    assert (spec["command"], "BASH_ENV" in spec["environment"]) == (["echo", "old"], False)
+    assert updated["command"] == ["echo", "new"]

@@ -28,12 +28,10 @@ def add_update_route(app: App, workloads: WorkloadManager) -> None:
             raise BadRequest("changes: must be an object with fields of a job file")
         if not isinstance(may_restart, bool):
             raise BadRequest("restart: must be true or false")
-        had_backup = bool(workloads.view(job.id).backup_node)
         job = await update_job(workloads, job.id, changes, by=by, may_restart=may_restart)
         set_job_subject(request, job, *changes)
-        await workloads.wait_for_backup(job)
-        view = workloads.view(job.id)
-        document = describe_job(view)
-        if had_backup and view.job.is_held and not view.backup_node:
+        is_confirmed = await workloads.wait_for_backup(job)
+        document = describe_job(workloads.view(job.id))
+        if not is_confirmed:
             document["stop_warning"] = _UNCONFIRMED
         return document

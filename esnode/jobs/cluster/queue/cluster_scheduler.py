@@ -48,6 +48,7 @@ from esnode.jobs.migration.outbound_manager import OutboundManager
 from esnode.jobs.migration.replicas import original_of
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job, Owner
+from esnode.jobs.model.outcome import retry_in_seconds
 from esnode.jobs.model.spec import newest_field
 from esnode.jobs.placement.cluster_queue import ClusterQueue
 from esnode.jobs.placement.learned_curves import LearnedCurves
@@ -543,6 +544,8 @@ class ClusterScheduler:
         return (
             not self._has_just_arrived(job)
             and not self.queue.is_kept_out(job)
+            # Until its retry is due, a job has no place in the order, and could pass every job.
+            and not retry_in_seconds(job, self.unix_clock())
             and original_of(job, self.work.job_table) is None
             and not self.outbound.refusal_reason(job)
         )
@@ -560,7 +563,7 @@ class ClusterScheduler:
     def _has_just_arrived(self, job: Job) -> bool:
         """Prevents two equally ranked nodes from passing a job back and forth."""
         since = self.unix_clock() - job.submitted_unix_seconds
-        return self.queue.is_placed_here(job) and 0.0 <= since < BEGIN_SECONDS
+        return self.queue.is_placed_here(job) and not job.attempt and 0.0 <= since < BEGIN_SECONDS
 
     def _hold_back(self, job: Job) -> None:
         """Delay a local start for the first search only."""

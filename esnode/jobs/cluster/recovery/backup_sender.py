@@ -92,6 +92,8 @@ class _Sent:
     holder: NodeId | None = None
     reason: str = ""
     """Why no peer holds the spec; empty if one does."""
+    is_stored: bool = False
+    """A holder or a witness has confirmed the backup."""
     informed: frozenset[NodeId] = frozenset()
     """The peers that must be told when the job ends."""
     present: frozenset[NodeId] = frozenset()
@@ -185,14 +187,21 @@ class BackupSender:
             return "", BACKUP_PENDING
         return ("", sent.reason) if sent.holder is None else (self.peers.name_of(sent.holder), "")
 
-    async def wait(self, job: Job) -> None:
-        """Wait briefly for the first search for a holder."""
+    async def wait(self, job: Job) -> bool:
+        """Wait briefly for a search for a holder. False if a recovery could use an earlier spec."""
         with trio.move_on_after(_WAIT_SECONDS):
             while self.peers.has_others():
                 job = self.work.job_table.get(job.id) or job
-                if not _needs_backup(job) or self._current(job) is not None:
-                    return
+                if not _needs_backup(job):
+                    break
+                if (sent := self._current(job)) is not None:
+                    return sent.is_stored or self._stays_here(job)
                 await self._finished.wait()
+            return True
+        return self._stays_here(job)
+
+    def _stays_here(self, job: Job) -> bool:
+        return job.spec is not None and bool(why_only_on(job.spec, *self._own_id_and_name()))
 
     async def confirm_stop(self, job: Job) -> bool:
         """Wait briefly until a recovery would not start the job; return whether that is so."""
@@ -517,6 +526,7 @@ class BackupSender:
             # An earlier holder drops the superseded spec, or a recovery could start that.
             for node in (informed & {peer.node_id for peer in peers}) - {holder}:
                 await self._request(node, backup.public())
+        is_stored = holder is not None
         if holder is not None:
             informed.add(holder)
 
@@ -532,7 +542,9 @@ class BackupSender:
             )
             if holder:
                 unprotected_reason = f"its only backup was on {self.peers.name_of(holder)}"
-            if await self._request(witness, backup.public(unprotected_reason)) == ALREADY_ENDED:
+            refusal = await self._request(witness, backup.public(unprotected_reason))
+            is_stored |= not refusal
+            if refusal == ALREADY_ENDED:
                 reason = OUTDATED_JOURNAL
             informed.add(witness)
 
@@ -550,6 +562,7 @@ class BackupSender:
             predecessor_count=len(predecessors_of(job.spec)),
             holder=holder,
             reason=reason,
+            is_stored=is_stored,
             informed=frozenset(informed),
             present=frozenset(peer.node_id for peer in peers),
             failures=0 if holder else failures + 1,

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 from pathlib import Path
 
+import msgspec
 import structlog
 import trio
 
@@ -253,6 +254,12 @@ class BackupStore:
         """Close a backup on this node's own evidence. The owner may still send a stopped backup."""
         await self._put(backup.closed(is_final=bool(backup.stopped_state)))
 
+    async def _drop_if_superseded(self, backup: JobBackup, record: PeerJobRecord) -> None:
+        """Keep only the job's name if this node has missed an update of its spec."""
+        if record.update_count > backup.update_count:
+            named = backup.public("its only reachable backup was older than its last update")
+            await self._put(msgspec.structs.replace(named, updates=record.update_count))
+
     async def _reconcile_appeared(self) -> None:
         """Ask the owners that were out of reach at once, because they may fail before a poll."""
         if backups := [backup for backup in self if backup.is_unfinished]:
@@ -267,7 +274,7 @@ class BackupStore:
                 await self._reconcile(due)
 
     async def _reconcile(self, held: Sequence[JobBackup]) -> set[tuple[str, str]]:
-        """Close the backups whose end this node missed.
+        """Close the backups whose end this node missed, and drop superseded specs.
 
         Return the job and the node of each backup whose node is no longer a member, or no longer
         knows the job.
@@ -307,6 +314,8 @@ class BackupStore:
                     await self._close(backup)
                 elif backup.node not in peers or backup.node in answers.keys() - records.keys():
                     orphans.add((backup.job, backup.node))
+                elif backup.node in records:
+                    await self._drop_if_superseded(backup, records[backup.node])
             # Note that this owner has answered.
             self._reconciled |= answers.keys() & {node}
         return orphans

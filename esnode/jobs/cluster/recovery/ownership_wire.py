@@ -46,6 +46,8 @@ class PeerJobRecord:
     """The job has ended without success, and cannot be resumed."""
     is_at_limit: Annotated[bool, FLAG] = False
     """The agent has stopped the job at its time or memory limit, and will not start it again."""
+    update_count: Annotated[int, _EPOCH_OR_ZERO] = 0
+    """How often the user has corrected the spec. A backup with a lower count must not run."""
 
     @property
     def is_closed(self) -> bool:

@@ -45,6 +45,7 @@ from esnode.jobs.cluster.recovery.ownership_wire import (
     PeerJobRecord,
 )
 from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.model.caller import update_count
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
 from esnode.jobs.model.records import AnyRecord, ReclaimedByPeer, Result
@@ -198,6 +199,7 @@ class OwnershipMonitor:
             is_cancelled=job.is_cancelled,
             is_final=not job.is_cancelled and _is_stopped_for_good(job),
             is_at_limit=is_stopped and is_limit_reason(job.reason),
+            update_count=update_count(job.spec.environment) if job.spec else 0,
         )
 
     def _is_busy(self, name: str, job: Job | None) -> bool:
