@@ -55,6 +55,7 @@ class Process:
     gpus: tuple[str, ...]
     pid: int
     started_seconds: float
+    command: str = ""
     shared_bytes: int = 0
     """The GPU memory that a shared job declares and uses; 0 for any other job."""
     checkpoint: Path | None = None
@@ -275,6 +276,7 @@ class HardwareAccess:
             attempt=job.attempt,
             gpus=given.gpus,
             pid=next(_PIDS),
+            command=" ".join(job.spec.command) if job.spec else "",
             shared_bytes=job.spec.gpu_memory_bytes if job.spec and job.shares_gpu else 0,
             started_seconds=self._hardware.now(),
         )

@@ -224,6 +224,11 @@ def _count_wall_time() -> None:
     )
 
 
+def _back_up_no_update() -> None:
+    for module in ("backups", "backup_sender", "reclaim"):
+        patch(f"esnode.jobs.cluster.recovery.{module}:update_count", lambda _: 0)
+
+
 def _returning(target: str, value: object) -> Callable[[], object]:
     return lambda: patch(target, lambda *_, **__: value)
 
@@ -413,6 +418,25 @@ MUTANTS: Mapping[str, Mutant] = {
     "silent-jobs-forgotten": Mutant(
         summary="a restarted agent does not look for the backups of a silent node's jobs",
         inject=_returning("esnode.jobs.cluster.queue.silent_jobs:_may_run", False),
+    ),
+    "shared-room-unordered": Mutant(
+        summary="freed room on a shared GPU goes to the next job of the GPU's own node",
+        inject=_returning("esnode.jobs.placement.rules.shared_order:allowed_bytes", 0),
+    ),
+    "new-shared-gpu-unordered": Mutant(
+        summary="a node's own jobs fill a GPU in the pass in which it becomes shared",
+        inject=_returning("esnode.jobs.placement.local_scheduler:_joining_new_gpus", set()),
+    ),
+    "retry-moves-early": Mutant(
+        summary="a job that waits for its retry moves to another node, and starts at once",
+        inject=_returning("esnode.jobs.cluster.queue.cluster_scheduler:retry_in_seconds", 0.0),
+    ),
+    "time-limit-is-no-end": Mutant(
+        summary="--after-any waits for a job that was stopped at its time limit",
+        inject=_returning("esnode.jobs.cluster.recovery.reclaim:is_limit_reason", False),
+    ),
+    "backup-misses-update": Mutant(
+        summary="an update does not renew the job's backup", inject=_back_up_no_update
     ),
     "queues-not-shared": Mutant(
         summary="each node serves its own queue first",

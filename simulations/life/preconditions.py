@@ -370,7 +370,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "backfill": (_connected, _vacant),
     "share-gpus": (_connected,),
     "sweep": (_connected, _vacant),
-    **dict.fromkeys(("pipeline", "limited-sweep"), (_connected, _jobless)),
+    **dict.fromkeys(("pipeline", "limited-sweep", "mixed-queue"), (_connected, _jobless)),
     "fork": (_budget, _two_nodes, _connected),
     "fork-budget": (_peers, _budget, _connected),
     "handover": (_peers, _no_budget),

@@ -4,6 +4,7 @@ The users share the agent's uid, and differ only in the name that their jobs car
 """
 
 from collections import Counter
+from collections.abc import Container
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
@@ -250,7 +251,7 @@ class _CentralQueue:
     def _note_interference(self) -> None:
         life = self._life
         for server in life.servers.values():
-            if not _is_at_the_queues_disposal(server, self._jobs) or life.network.udp_blocked:
+            if not is_at_the_queues_disposal(server, self._jobs) or life.network.udp_blocked:
                 self._is_comparable = False
             elif server.agent is not None:
                 peers = server.agent.migration.peers.others()
@@ -363,7 +364,7 @@ class _CentralQueue:
             self._sign(server, "job limits --order fair")
 
 
-def _is_at_the_queues_disposal(server: Server, jobs: dict[str, _Submission]) -> bool:
+def is_at_the_queues_disposal(server: Server, jobs: Container[str]) -> bool:
     """Whether a server has only these jobs, a true clock, and no GPU that it may not use."""
     if server.agent is None or server.job_clock_offset_seconds or server.clock_offset_seconds:
         return False

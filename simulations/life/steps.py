@@ -10,6 +10,7 @@ from simulations.life import feed_operations as _feed_operations  # noqa: F401  
 from simulations.life import ignore_operations as _ignore_operations  # noqa: F401  # they register
 from simulations.life import incidents as _incidents  # noqa: F401  # they register
 from simulations.life import job_operations as _job_operations  # noqa: F401  # they register
+from simulations.life import mixed_queue_operations as _mixed_queue_operations  # noqa: F401  # they register
 from simulations.life import node_fault_operations as _node_fault_operations  # noqa: F401  # they register
 from simulations.life import operator_operations as _operator_operations  # noqa: F401  # they register
 from simulations.life import pipeline_operations as _pipeline_operations  # noqa: F401

@@ -160,6 +160,11 @@ FAULTS = {
     "at-most-per-node": (TWO_NODES, "wait 3; limited-sweep n1 0 none", "at-most"),
     "silent-jobs-uncounted": (TWO_NODES, "wait 3; limited-sweep n1 0 agent-down", "at-most"),
     "silent-jobs-forgotten": (TWO_NODES, "wait 3; limited-sweep n1 0 both-down", "at-most"),
+    "shared-room-unordered": (THREE_NODES, "wait 3; mixed-queue n1 1 none", "queue-order"),
+    "new-shared-gpu-unordered": (THREE_NODES, "wait 3; mixed-queue n1 3 none", "queue-order"),
+    "time-limit-is-no-end": (THREE_NODES, "wait 3; mixed-queue n1 1 none", "queue-order"),
+    "retry-moves-early": (THREE_NODES, "wait 3; mixed-queue n1 0 none", "early-start"),
+    "backup-misses-update": (THREE_NODES, "wait 3; mixed-queue n1 6 recover", "superseded"),
     "queues-not-shared": (TWO_NODES, "wait 3; crowd n1 none none", "queue-order"),
     "wide-job-holds-nothing": (TWO_GPUS_EACH, "wait 3; crowd n1 none none", "queue-order"),
     "backfill-ignores-limits": (TWO_GPUS_EACH, "wait 3; backfill n1 none", "queue-order"),
@@ -204,6 +209,10 @@ SLOW_FAULTS = [
     "stop-without-saving",
     "reboot-unnoticed",
     "silent-jobs-forgotten",
+    "new-shared-gpu-unordered",
+    "time-limit-is-no-end",
+    "retry-moves-early",
+    "backup-misses-update",
     "queues-not-shared",
     "wide-job-holds-nothing",
     "waiting-jobs-stay",
@@ -861,3 +870,18 @@ def test_server_without_a_slot_may_cause_a_throttle_under_a_fallback():
 )
 def test_jobs_wait_for_their_predecessors_and_their_at_most_and_no_longer(step):
     assert "every wait was checked" in transcript(THREE_NODES, f"wait 3; {step}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seed", "words"),
+    [
+        (THREE_NODES, "1 none"),
+        (THREE_NODES, "4 agent-down"),
+        (THREE_NODES, "0 all"),
+        (THREE_NODES, "3 all"),
+        (TWO_GPUS_EACH, "0 all"),
+    ],
+)
+def test_jobs_that_combine_options_run_as_under_a_central_scheduler(seed, words):
+    assert "every start was compared" in transcript(seed, f"wait 3; mixed-queue n1 {words}")
