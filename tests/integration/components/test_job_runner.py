@@ -18,6 +18,7 @@ from cluster.base.durable import StorageError
 from esnode.base.oom import count_oom_kills
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.inventory.metering import JobUsage
+from esnode.jobs.model import retention
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.journal import JobJournal
@@ -390,7 +391,7 @@ async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(expiry, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(expiry, "ENDED_KEPT_SECONDS", -1.0)
+    monkeypatch.setattr(retention, "ENDED_KEPT_SECONDS", -1.0)
     await journal.add(ended())
     busy = {JOB: None}
 

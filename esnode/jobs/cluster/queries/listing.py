@@ -135,10 +135,10 @@ class JobLister:
     def own_jobs(self, request: JobListRequest) -> JobList:
         """Return those of this node's jobs that fit into a response."""
         views = [
-            self.work.view(job.id)
-            for job in self.work.job_table
-            if job.id.endswith(request.job_id)
-            and request.user in ("", job.owner.user or str(job.owner.uid))
+            view
+            for view in self.work.views(request.job_id)
+            if view.job.id.endswith(request.job_id)
+            and request.user in ("", view.job.owner.user or str(view.job.owner.uid))
         ]
         scheduled = [*self.scheduler_jobs(request.is_all), *self._observed_jobs()]
         return select(
