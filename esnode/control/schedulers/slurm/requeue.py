@@ -222,7 +222,13 @@ class Requeuer:
         for row in await self._client.rows(JobComment, "squeue", "-a", "--array", "--states=PD,RH"):
             job = await self._client.job(row.id) if expired(row.admin_comment) else None
             if job and (marker := expired(job.admin_comment)):
-                await self._undo(job, marker)
+                try:
+                    await self._undo(job, marker)
+                except SchedulerError:
+                    present = await self._client.job(job.id)
+                    if present and present.is_pending:
+                        raise
+                    continue  # Slurm has just started the job, and the others still need help
                 recovered.append(job.id)
         return recovered
 
