@@ -515,7 +515,7 @@ class Operator:
         from esnode.sdk.jobs.job_update import plan_update
 
         located = locate_for_change(self._session, job)
-        return plan_update(self._session, located, changes, restart=restart, force=force)
+        return plan_update(located, changes, restart=restart, force=force)
 
     @translated()
     def plan_job_stop(self, job: str, *, requeue: bool = False, reason: str = "") -> "StopPlan":

@@ -88,9 +88,7 @@ def update(
     if not changes:
         echo(f"job {located.id} already has these values")
         return
-    plan = plan_update(
-        session, located, changes, restart=restart, force=given.get("is_forced", False)
-    )
+    plan = plan_update(located, changes, restart=restart, force=given.get("is_forced", False))
     document = cast("JobDocument", operator.apply(plan).document)
     for line in filter(None, (*plan.warnings, document.get("stop_warning"))):
         note(one_line(f"warning: {line}"))

@@ -143,6 +143,13 @@ JOB_AUDIT = Route(
     forwarded_role=Role.JOB_OWNER,
 )
 CHECK_JOB = Route("POST /v1/control/jobs/check", "esnode.job_check/1", JobCheck, Role.JOB_USER)
+CHECK_UPDATE = Route(
+    "POST /v1/jobs/{job}/check",
+    "esnode.job_check/1",
+    JobCheck,
+    Role.ONLY_JOB_OWNER,
+    forwarded_role=Role.ONLY_JOB_OWNER,
+)
 FIND_JOBS = Route("GET /v1/control/jobs/find", "esnode.found_jobs/1", FoundJobs, Role.JOB_USER)
 LOCATE_JOB = Route(
     "GET /v1/control/jobs/locate", "esnode.job_locations/1", JobLocations, Role.JOB_USER

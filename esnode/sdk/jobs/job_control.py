@@ -19,6 +19,7 @@ from esnode.model.documents.jobs import CancelledJob, ClusterJob, JobCheck, JobD
 from esnode.model.job_states import LIVE_PHASES, PAST_PHASES, JobState, Phase
 from esnode.model.routes.jobs import (
     CHECK_JOB,
+    CHECK_UPDATE,
     DELETE_JOB_FILES,
     RESUME_JOB,
     STOP_JOB,
@@ -260,9 +261,9 @@ class JobPlanner:
         return self._checks[key]
 
 
-def feasibility_warnings(endpoint: AgentEndpoint, spec: JobSpec, advice: str) -> list[str]:
-    """Raise `Rejected`, with the advice, if certainly no node can run a job."""
-    check = _fetch_check(endpoint, spec)
+def feasibility_warnings(job: LocatedJob, spec: JobSpec, advice: str) -> list[str]:
+    """Raise `Rejected`, with the advice, if certainly no node can run a job with a new spec."""
+    check = _fetch_check(job.owner.endpoint, spec, job.id)
     return _check_feasible(check, spec, advice) if check else []
 
 
@@ -366,11 +367,12 @@ def _check_size(spec: JobSpec) -> None:
     raise InvalidRequest(f"{problem}. {advice}.")
 
 
-def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec) -> JobCheck | None:
+def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec, job_id: str = "") -> JobCheck | None:
+    body = {"spec": document_of(spec)}
     try:
-        return fetch(
-            endpoint, CHECK_JOB, body={"spec": document_of(spec)}, timeout_seconds=_CHECK_SECONDS
-        )
+        if job_id:
+            return fetch(endpoint, CHECK_UPDATE, job_id, body=body, timeout_seconds=_CHECK_SECONDS)
+        return fetch(endpoint, CHECK_JOB, body=body, timeout_seconds=_CHECK_SECONDS)
     except (AgentRefused, AgentUnreachable):  # the submission reports any lasting error
         return None
 

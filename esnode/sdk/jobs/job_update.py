@@ -11,9 +11,9 @@ from esnode.jobs.model.spec_parser import SpecRefused, spec_of
 from esnode.jobs.model.updates import updated_spec
 from esnode.model.documents.jobs import JobDocument
 from esnode.model.routes.jobs import UPDATE_JOB
+from esnode.model.uncoded_text import is_unknown_forwarded_route
 from esnode.sdk.base.errors import InvalidRequest, Rejected
 from esnode.sdk.base.plan import Plan, Run
-from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.found_jobs import LocatedJob
 from esnode.sdk.jobs.job_control import feasibility_warnings
 from esnode.sdk.jobs.jobs import fetch_job
@@ -37,7 +37,8 @@ class UpdatePlan(Plan):
         try:
             return fetch(self.job.owner.endpoint, UPDATE_JOB, self.job.id, body=body)
         except AgentRefused as refused:
-            if refused.status == 404 and refused.code != "no-such-job":
+            is_unknown_route = refused.status == 404 and refused.code != "no-such-job"
+            if is_unknown_route or is_unknown_forwarded_route(str(refused)):
                 raise Rejected("the job's agent needs an upgrade to 0.13.0 for an update") from None
             raise
 
@@ -54,7 +55,7 @@ def present_spec(job: LocatedJob) -> JobSpec:
 
 
 def plan_update(
-    session: Session, job: LocatedJob, changes: Mapping[str, Any], *, restart: bool, force: bool
+    job: LocatedJob, changes: Mapping[str, Any], *, restart: bool, force: bool
 ) -> UpdatePlan:
     """Check the corrected job as a submission is checked."""
     try:
@@ -62,11 +63,9 @@ def plan_update(
     except SpecRefused as refused:
         raise InvalidRequest(*refused.lines) from None
     advice = "The job was not updated. To wait for a node that joins later, add --force."
-    # The check runs as the caller, and its advice would hide the agent's refusal of another user.
-    is_checked = not (force or job.other_user)
     return UpdatePlan(
         steps=(f"change {', '.join(changes)} of {job.label}",),
-        warnings=tuple(feasibility_warnings(session.endpoint, spec, advice)) if is_checked else (),
+        warnings=() if force else tuple(feasibility_warnings(job, spec, advice)),
         job=job,
         changes=changes,
         restart=restart,

@@ -73,6 +73,19 @@ def test_a_waiting_job_runs_the_files_of_its_update(user, tmp_path):
     assert (spec["devices"]["gpu"], spec["time_limit"]) == (2, "3600s")
 
 
+def test_an_update_is_checked_on_the_node_of_the_job(user, rack, tmp_path):
+    spec = {"name": "pinned", "command": ["false"], "placement": {"pinned": True}}
+    write_files(tmp_path, {"job.json": json.dumps(spec)})
+    there = f"--state-dir={rack.state_dir(THERE)}"
+    job = run_esnode(tmp_path, there, "job", "submit", "--parsable", "job.json").stdout.strip()
+    user.wait_for(job, "failed", THERE)
+
+    here = f"--state-dir={rack.state_dir(HERE)}"
+    refused = run_esnode(tmp_path, here, "job", "update", job, "--gpus=16")
+
+    assert f"{THERE}: needs 16 GPUs" in refused.stderr
+
+
 def test_a_refused_update_changes_nothing(user, rack, tmp_path):
     running, _ = user.submit("--", "sh", "-c", user.wait_for_go)
     waiting, _ = user.submit(f"--after={running}", "--", "true")

@@ -42,9 +42,10 @@ ROOT_ONLY = {
 OWNER_ONLY = {
     *routes("GET", "/v1/jobs/{job}", "", "/logs", "/audit", "/trace"),
     *routes("POST", "/v1/jobs/{job}/", "stop", "resume", "move", "delete-files", "terminal"),
-    *routes("POST", "/v1/jobs/{job}/", "priority", "time-limit", "change-many", "exec", "update"),
+    *routes("POST", "/v1/jobs/{job}/", "priority", "time-limit", "change-many", "exec"),
+    *routes("POST", "/v1/jobs/{job}/", "check", "update"),
 }
-NOT_FOR_ROOT = routes("POST", "/v1/jobs/{job}/", "terminal", "exec", "update")
+NOT_FOR_ROOT = routes("POST", "/v1/jobs/{job}/", "terminal", "exec", "check", "update")
 JOB_USER_POSTS = {
     *routes("POST", "/", "v1/jobs", "orchestrator/submit"),
     *routes("POST", "/v1/control/", "jobs/check", "jobs/forward", "policy/plan"),

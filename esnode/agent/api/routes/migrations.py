@@ -13,7 +13,14 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from esnode.agent.api.access.requests import set_unchanged
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string
-from esnode.agent.api.routes.jobs import authorize, id_of, owner_of, request_caller, set_job_subject
+from esnode.agent.api.routes.jobs import (
+    authorize,
+    authorize_only_owner,
+    id_of,
+    owner_of,
+    request_caller,
+    set_job_subject,
+)
 from esnode.agent.api.web import HIDES_NAMES, App, Request, Response, error_response, json_response
 from esnode.base.inputs.names import fold_name
 from esnode.federation.peers import PeerRequestFailed
@@ -37,6 +44,7 @@ from esnode.jobs.cluster.queue.folder_check import why_tied_to_node
 from esnode.jobs.cluster.service import ClusterJobService, MigrationRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.outbound import OutboundMigration
+from esnode.jobs.model.job import Owner
 from esnode.jobs.model.program import NO_PROGRAM
 from esnode.jobs.model.spec_parser import submitted_spec
 from esnode.model.documents.gpus import ClusterGpus
@@ -55,7 +63,13 @@ from esnode.model.documents.migrations import (
     StayingJobList,
     StayingJobRow,
 )
-from esnode.model.routes.jobs import CHECK_JOB, CLUSTER_GPUS, CLUSTER_JOBS, QUEUE_SETTINGS
+from esnode.model.routes.jobs import (
+    CHECK_JOB,
+    CHECK_UPDATE,
+    CLUSTER_GPUS,
+    CLUSTER_JOBS,
+    QUEUE_SETTINGS,
+)
 from esnode.model.routes.migration import (
     DRAIN_PLAN,
     JOB_TRACE,
@@ -132,8 +146,17 @@ def add_migration_controls(
 
     @app.serve(CHECK_JOB)
     async def check_job(request: Request) -> JobCheck:
+        return await check(request, await owner_of(request_caller(request)))
+
+    @app.serve(CHECK_UPDATE)
+    async def check_update(request: Request) -> JobCheck:
+        """Only the job's node can tell: the job may be pinned there, or refused by its peers."""
+        job = workloads.find(id_of(request.path_params["job"]))
+        await authorize_only_owner(request, job.owner, "update the job")
+        return await check(request, job.owner)
+
+    async def check(request: Request, owner: Owner) -> JobCheck:
         spec = submitted_spec((await json_body(request)).get("spec"))
-        owner = await owner_of(request_caller(request))
         assert job_service.scheduler.checker is not None
         result = await job_service.scheduler.checker.check(
             spec, owner, is_fresh=True, needs_backup=True

@@ -82,6 +82,7 @@ def test_every_post_is_recorded_unless_it_changes_nothing_here():
     assert unrecorded == {
         "POST /v1/jobs/{job}/terminal",  # keystrokes
         "POST /v1/control/jobs/check",
+        "POST /v1/jobs/{job}/check",
         "POST /v1/control/jobs/forward",
         "POST /v1/control/policy/plan",
     }
