@@ -13,11 +13,8 @@ export RELEASE_CACHE
 temporary=("$work" "$RELEASE_CACHE")
 trap 'rm -rf "${temporary[@]}"' EXIT
 
-# The distribution's Python is readable by every user, and faster than an unoptimized local build.
-python=python3
-if /usr/bin/python3 -c 'import ensurepip, tomllib' 2>/dev/null; then
-    python=/usr/bin/python3
-fi
+# Without links, because a version manager's path may be in a home that other users cannot enter.
+python=$("python$(cat .python-version)" -c 'import os, sys; print(os.path.realpath(sys.executable))')
 
 can_install_packages() {
     command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]

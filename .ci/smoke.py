@@ -40,7 +40,7 @@ def wait_for(read):
         try:
             if value := read():
                 return value
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass
         time.sleep(0.25)
     raise TimeoutError(f"no result from {read.__name__}")

@@ -7,7 +7,7 @@ import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from esnode.base.clock import monotonic_seconds
 from simulations.model_checker import ModelCheckResult
@@ -15,8 +15,6 @@ from simulations.model_checker import ModelCheckResult
 OK = 0
 VIOLATED = 1
 USAGE = 2
-_Input = TypeVar("_Input")
-_Result = TypeVar("_Result")
 
 
 class Parser(argparse.ArgumentParser):
@@ -58,9 +56,9 @@ def emit(line: str) -> None:
     sys.stdout.flush()
 
 
-def run_all(
-    run: Callable[[_Input], _Result], inputs: Iterable[_Input], jobs: int
-) -> Iterator[_Result]:
+def run_all[Input, Result](
+    run: Callable[[Input], Result], inputs: Iterable[Input], jobs: int
+) -> Iterator[Result]:
     """Yield the result of each run in order, using `jobs` processes."""
     if jobs == 1:
         yield from map(run, inputs)

@@ -2,17 +2,16 @@
 
 from collections.abc import Iterator
 from heapq import heappop, heappush
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from cluster.base.structs import dataclass
 
-State = TypeVar("State")
 Event = tuple[str, int, int]
 """Event kind, node index and a kind-specific argument."""
 VIOLATIONS_MAX = 20
 
 
-class BoundedModel(Protocol[State]):
+class BoundedModel[State](Protocol):
     """The transitions and invariants of a bounded model."""
 
     def first(self) -> State:
@@ -89,7 +88,7 @@ class _Trace:
     """An event trace as a linked list, newest first."""
 
     event: Event
-    before: "_Trace | None"
+    before: _Trace | None
 
     def events(self) -> tuple[Event, ...]:
         """Return the events, oldest first."""
@@ -102,7 +101,7 @@ class _Trace:
 
 
 @dataclass(frozen=True, slots=True)
-class _Step(Generic[State]):
+class _Step[State]:
     """A state waiting to be expanded."""
 
     state: State
@@ -111,7 +110,7 @@ class _Step(Generic[State]):
     way: _Trace | None
 
 
-class ModelChecker(Generic[State]):
+class ModelChecker[State]:
     """Searches a model, first expanding states with more adversary options, which prune more."""
 
     def __init__(self, name: str, world: BoundedModel[State]) -> None:

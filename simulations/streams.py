@@ -94,7 +94,7 @@ class _SyncState:
     avoided: Address | None = None
     """A connected peer that could not fully answer the last request."""
     join_timer: JoinBatchTimer = field(default_factory=JoinBatchTimer)
-    joins: list["_Call"] = field(default_factory=list)
+    joins: list[_Call] = field(default_factory=list)
     """Join requests waiting to be admitted as a batch."""
 
     def nearest(self, request: StartSync, now: float) -> Address:

@@ -97,9 +97,7 @@ def _unpack(archive: str, into: Path) -> Path:
         pytest.skip(f"no {source.name}: the recorded trees are not beside this checkout")
     with tarfile.open(source) as tar:
         # The recorded trees hold absolute symbolic links, which a stricter filter refuses.
-        # Python 3.11.2, that of Debian 12, has no filters, and takes all.
-        tar.extraction_filter = getattr(tarfile, "fully_trusted_filter", None)
-        tar.extractall(into)
+        tar.extractall(into, filter="fully_trusted")
     return into
 
 

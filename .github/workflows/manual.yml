@@ -13,6 +13,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with: {persist-credentials: false}
+      - uses: actions/setup-python@v6
       - name: Build the site
         run: |
           python3 -m venv .venv

@@ -11,6 +11,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
+      - uses: actions/setup-python@v6
       - name: Check that the tag matches the version
         run: grep -Fx "__version__ = \"${GITHUB_REF_NAME#v}\"" esnode/__init__.py
       - name: Run the quick tests

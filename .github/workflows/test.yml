@@ -21,6 +21,7 @@ jobs:
       # The compatibility tests install earlier releases from the history.
       - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
+      - uses: actions/setup-python@v6
       - uses: mamba-org/setup-micromamba@v3
       - name: Run one part of the checks
         # As root, it installs Prometheus, Slurm and the other programs that tests use.

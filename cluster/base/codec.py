@@ -57,7 +57,7 @@ def decode_document(data: bytes) -> Document:
             max_map_len=0,
             max_ext_len=0,
         )
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         # Every error of msgpack's decoder is a ValueError.
         raise Malformed("document is not msgpack") from None
     if not isinstance(decoded, tuple):

@@ -180,7 +180,7 @@ def _write_new(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bool
 def _rename_new(staging: Path, folder: Path) -> None:
     try:
         staging.rename(folder)
-    except (FileExistsError, NotADirectoryError):
+    except FileExistsError, NotADirectoryError:
         raise _exists_error(folder) from None
     except OSError:
         # File systems report a non-empty target with different errno values.

@@ -35,7 +35,7 @@ _PRIVATE_MODE = 0o600
 _STAT_BLOCK_BYTES = 512
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 
-_reserves: dict[Path, "DiskReserve"] = {}
+_reserves: dict[Path, DiskReserve] = {}
 """By state directory. A simulation runs several agents in one process."""
 
 

@@ -8,12 +8,10 @@ know. Signed and stored records keep their own codecs, because their bytes must 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from dataclasses import fields, is_dataclass
-from typing import Any, Generic, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 from cluster.base.codec import DOCUMENT_BYTES_MAX, Document, Value
 from cluster.base.fields import DecodeError, read_array, read_bytes, read_number
-
-T = TypeVar("T")
 
 
 class Form:
@@ -137,7 +135,7 @@ def joined(form: Form) -> Form:
     return form
 
 
-class Row(Form, Generic[T]):
+class Row[T](Form):
     """The positions of a class's fields."""
 
     def __init__(
@@ -213,10 +211,10 @@ class Row(Form, Generic[T]):
 
     def matches(self, row: Document) -> bool:
         """Whether a row has this head."""
-        return len(row) >= len(self.head) and all(map(_is_same, row, self.head))
+        return len(row) >= len(self.head) and all(map(_is_same, row, self.head, strict=False))
 
 
-class OneOf(Form, Generic[T]):
+class OneOf[T](Form):
     """Several rows that their heads tell apart."""
 
     def __init__(self, *rows: Row[Any]) -> None:

@@ -93,7 +93,7 @@ class KeyedHashKeyring:
     def __init__(self) -> None:
         self._secrets: dict[bytes, bytes] = {}
 
-    def new_signer(self, random_bytes: RandomBytes) -> "KeyedHashSigner":
+    def new_signer(self, random_bytes: RandomBytes) -> KeyedHashSigner:
         """Generate and register a secret."""
         secret = random_bytes(KEY_BYTES)
         public_key = hashlib.sha256(b"public half of " + secret).digest()

@@ -73,14 +73,14 @@ def user_name() -> str:
         return str(user_id())
 
 
-def find_user(user: int | str) -> "pwd.struct_passwd":
+def find_user(user: int | str) -> pwd.struct_passwd:
     """Look up a user by ID or name; raise `KeyError` if there is none."""
     if IS_WINDOWS:
         raise KeyError(user)
     return pwd.getpwuid(user) if isinstance(user, int) else pwd.getpwnam(user)
 
 
-def find_group(group: str | int) -> "grp.struct_group":
+def find_group(group: str | int) -> grp.struct_group:
     """Look up a group by name or ID; raise `KeyError` if there is none."""
     if IS_WINDOWS:
         raise KeyError(group)
@@ -102,25 +102,25 @@ def resource_limits(name: str) -> tuple[int, int]:
     return resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))
 
 
-def open_file(path: "str | Path", flags: int, mode: int = 0o777) -> int:
+def open_file(path: str | Path, flags: int, mode: int = 0o777) -> int:
     """Like `os.open`, without Windows' translation of line ends."""
     return os.open(path, flags | _BINARY, mode)
 
 
-def create_file(path: "Path", mode: int) -> int:
+def create_file(path: Path, mode: int) -> int:
     """Open a new file for writing. If `mode` excludes other users, so does its ACL on Windows."""
     if sys.platform == "win32" and not mode & 0o077:
         return windows_acl.create_private_file(str(path))
     return open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
 
 
-def restrict_folder(path: "Path") -> None:
+def restrict_folder(path: Path) -> None:
     """Make a directory of mode 0700 private on Windows too, which ignores modes."""
     if sys.platform == "win32":
         windows_acl.restrict_folder(str(path))
 
 
-def privacy_problem(path: "Path", status: os.stat_result, mode: int, owner: int) -> str:
+def privacy_problem(path: Path, status: os.stat_result, mode: int, owner: int) -> str:
     """Return how other users can reach a file, with the remedy; empty if it is private."""
     if sys.platform == "win32":
         return windows_acl.privacy_problem(str(path))
@@ -131,7 +131,7 @@ def privacy_problem(path: "Path", status: os.stat_result, mode: int, owner: int)
     return ""
 
 
-def sync_folder(folder: "Path") -> None:
+def sync_folder(folder: Path) -> None:
     """Flush a directory's entries to disk. Windows has no such call; NTFS journals them."""
     if IS_WINDOWS:
         return
@@ -173,7 +173,7 @@ def lock_file(descriptor: int, *, is_shared: bool = False, waits: bool = False) 
         fcntl.flock(descriptor, kind if waits else kind | fcntl.LOCK_NB)
 
 
-def ioctl(descriptor: "int | socket.socket", request: int, argument: Any, *more: Any) -> Any:
+def ioctl(descriptor: int | socket.socket, request: int, argument: Any, *more: Any) -> Any:
     """Like `fcntl.ioctl`."""
     if IS_WINDOWS:
         raise OSError(errno.ENOTTY, os.strerror(errno.ENOTTY))
@@ -189,7 +189,7 @@ def is_ready(file: int | IO[bytes], *, to_write: bool, timeout_seconds: float = 
     return bool(poller.poll(timeout_seconds * 1000))
 
 
-def prepare_listener(sock: "socket.socket", *, write_stall_seconds: int) -> None:
+def prepare_listener(sock: socket.socket, *, write_stall_seconds: int) -> None:
     """Let a restart bind the port at once, but no second process. Linux drops stalled clients."""
     import socket
 

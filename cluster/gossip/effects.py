@@ -103,7 +103,7 @@ class Paused:
 class Rejected:
     """An incoming datagram or message was dropped."""
 
-    reason: "DropReason"
+    reason: DropReason
     source: Address
 
 

@@ -29,7 +29,7 @@ class Version:
     epoch: int
     sequence: int
 
-    def next(self) -> "Version":
+    def next(self) -> Version:
         """Return the next version in the same incarnation."""
         return Version(epoch=self.epoch, sequence=self.sequence + 1)
 

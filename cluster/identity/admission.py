@@ -200,7 +200,7 @@ class Admissions:
     records: tuple[SignedAdmission, ...] = ()
     """In the order of `rank`."""
 
-    def merge(self, others: Iterable[SignedAdmission]) -> "Admissions":
+    def merge(self, others: Iterable[SignedAdmission]) -> Admissions:
         """Merge admissions whose signatures have been verified."""
         earliest: dict[tuple[int, NodeId, NodeId], SignedAdmission] = {}
         for admission in sorted((*self.records, *others), key=rank):

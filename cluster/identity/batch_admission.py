@@ -6,7 +6,6 @@ existing member *admits* the node by signing a record that counts the use.
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -15,8 +14,6 @@ from cluster.identity.admission_rules import AdmissionResults, MayAdmit, decide_
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.operator_log import OperatorLog
 from cluster.identity.refusals import ValidationFailure
-
-_T = TypeVar("_T")
 
 
 def decide_admissions(
@@ -57,9 +54,9 @@ def decide_admissions(
     return records, refused
 
 
-def batch_by_distinct_key(newcomers: Mapping[_T, NodeIdentity]) -> list[dict[_T, NodeIdentity]]:
+def batch_by_distinct_key[T](newcomers: Mapping[T, NodeIdentity]) -> list[dict[T, NodeIdentity]]:
     """Split joining nodes into batches with at most one certificate per key."""
-    batches: list[dict[_T, NodeIdentity]] = []
+    batches: list[dict[T, NodeIdentity]] = []
     counts: Counter[NodeId] = Counter()
     for key, identity in newcomers.items():
         index = counts[identity.node_id]

@@ -26,7 +26,7 @@ class ValidityPeriod:
     begin_unix_seconds: int
     end_unix_seconds: int
 
-    def holds(self, inner: "ValidityPeriod") -> bool:
+    def holds(self, inner: ValidityPeriod) -> bool:
         """Whether this period contains `inner`."""
         return (
             self.begin_unix_seconds <= inner.begin_unix_seconds

@@ -9,7 +9,6 @@ A failed write, or a missing, corrupt, mismatched or non-private file, raises `C
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 from cluster.base.errors import Malformed
 from cluster.base.files import (
@@ -52,7 +51,6 @@ from cluster.identity.tokens import parse_seed
 _VERIFIER = Ed25519Verifier()
 _PRIVATE_KEY = b"-----BEGIN PRIVATE KEY-----"
 _INVALID_ISSUER = "invalid issuer credentials; expected the output of `esnode cluster issuer make`"
-_Parsed = TypeVar("_Parsed")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -239,7 +237,7 @@ def _parse_seeds(content: bytes) -> tuple[str, ...]:
     return tuple(parse_seed(line) for line in stripped if line and not line.startswith("#"))
 
 
-def _parse(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
+def _parse[Parsed](path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
     content = read_file(path)
     try:
         return parse(content)
@@ -247,7 +245,7 @@ def _parse(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
         raise CredentialsError(f"{path}: {error}; restore it from a backup") from None
 
 
-def _accept(path: Path, result: _Parsed | ValidationFailure) -> _Parsed:
+def _accept[Parsed](path: Path, result: Parsed | ValidationFailure) -> Parsed:
     if isinstance(result, ValidationFailure):
         raise CredentialsError(f"{path}: {result.line}")
     return result

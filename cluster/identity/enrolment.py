@@ -9,7 +9,6 @@ node finds the cluster.
 
 from collections.abc import Sequence
 from dataclasses import field
-from typing import TypeVar
 
 from cluster.base.errors import Misuse, PeerFault
 from cluster.base.ids import ANY_NAME, POWER, WORK, ClusterName, NamePrefix, NodeName, RackId, Role
@@ -47,7 +46,6 @@ from cluster.identity.tokens import InviteToken, parse_seed
 
 DEFAULT_ROLES = (POWER, WORK)
 _VERIFIER = Ed25519Verifier()
-_Validated = TypeVar("_Validated")
 
 
 class CredentialRejected(PeerFault):
@@ -361,13 +359,13 @@ def _enrol(
     )
 
 
-def _accepted(result: _Validated | ValidationFailure) -> _Validated:
+def _accepted[Validated](result: Validated | ValidationFailure) -> Validated:
     if isinstance(result, ValidationFailure):
         raise CredentialRejected(result)
     return result
 
 
-def _assert_valid(result: _Validated | ValidationFailure) -> _Validated:
+def _assert_valid[Validated](result: Validated | ValidationFailure) -> Validated:
     """Raise `Misuse` if a locally issued certificate failed validation."""
     if isinstance(result, ValidationFailure):
         raise Misuse(f"issued an invalid certificate: {result.line}")

@@ -10,7 +10,6 @@ All are non-critical, so TLS libraries ignore them and only `chains` enforces th
 from collections.abc import Callable, Mapping
 from enum import StrEnum
 from functools import lru_cache
-from typing import TypeVar
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import ANY_NAME, NamePrefix, Role, parse_name_prefix, parse_rack, parse_roles
@@ -38,9 +37,6 @@ RACKS_BYTES_MAX = 7200
 _RACKS_OID = f"{ARC}.9"
 OPERATOR_USAGE_OID = f"{ARC}.100"
 """Extended key usage that prevents operator certificates from being used for node TLS."""
-
-
-_Read = TypeVar("_Read")
 
 
 class CertificateKind(StrEnum):
@@ -190,9 +186,9 @@ def _kind(private: Mapping[str, PrivateExtension]) -> CertificateKind:
         raise Malformed("certificate kind is unknown to this version") from None
 
 
-def _read(
-    private: Mapping[str, PrivateExtension], oid: str, decode: Callable[[bytes], _Read]
-) -> _Read | None:
+def _read[Read](
+    private: Mapping[str, PrivateExtension], oid: str, decode: Callable[[bytes], Read]
+) -> Read | None:
     extension = private.get(oid)
     if extension is None:
         return None

@@ -32,24 +32,24 @@ class Ed25519Signer:
 
     __slots__ = ("_private", "_public_key")
 
-    def __init__(self, private: "_x509.Ed25519PrivateKey") -> None:
+    def __init__(self, private: _x509.Ed25519PrivateKey) -> None:
         self._private = private
         self._public_key = private.public_key().public_bytes_raw()
 
     @classmethod
-    def generate(cls, random_bytes: RandomBytes) -> "Ed25519Signer":
+    def generate(cls, random_bytes: RandomBytes) -> Ed25519Signer:
         """Generate a key from 32 random bytes."""
         return cls.from_seed(random_bytes(KEY_BYTES))
 
     @classmethod
-    def from_seed(cls, seed: bytes) -> "Ed25519Signer":
+    def from_seed(cls, seed: bytes) -> Ed25519Signer:
         """Derive a key from a 32-byte seed, or raise `Malformed`."""
         if len(seed) != KEY_BYTES:
             raise Malformed(f"private key has {len(seed)} bytes, expected {KEY_BYTES}")
         return cls(_x509.Ed25519PrivateKey.from_private_bytes(seed))
 
     @classmethod
-    def from_pem(cls, pem: bytes) -> "Ed25519Signer":
+    def from_pem(cls, pem: bytes) -> Ed25519Signer:
         """Load an unencrypted PEM Ed25519 key, or raise `Malformed`."""
         try:
             private = _x509.serialization.load_pem_private_key(pem, password=None)

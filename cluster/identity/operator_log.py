@@ -21,7 +21,6 @@ cluster's certificate authority. The rules are:
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from functools import wraps
-from typing import TypeVar
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, NodeName, OperatorId
@@ -47,7 +46,6 @@ from cluster.identity.validity import IN_FORCE, Revocations, validity_at
 
 CertificateReader = Callable[[bytes], ParsedCertificate]
 """Parses a DER certificate, or raises `Malformed`."""
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,18 +98,18 @@ class OperatorLog:
         return frozenset(record.hash for record, _ in self.refused if record.hash not in links)
 
 
-def cached_per_log(
-    read: Callable[[OperatorLog], _Result],
-    after_append: Callable[[_Result, OperatorLog], _Result | None] | None = None,
-) -> Callable[[OperatorLog], _Result]:
+def cached_per_log[Result](
+    read: Callable[[OperatorLog], Result],
+    after_append: Callable[[Result, OperatorLog], Result | None] | None = None,
+) -> Callable[[OperatorLog], Result]:
     """Keep what a function derives from the latest log. Callers must not change the result.
 
     `after_append` may update the result for one new record that knows all others.
     """
-    latest: tuple[OperatorLog, _Result] | None = None
+    latest: tuple[OperatorLog, Result] | None = None
 
     @wraps(read)
-    def cached(log: OperatorLog) -> _Result:
+    def cached(log: OperatorLog) -> Result:
         nonlocal latest
         entry = latest  # read once, because another thread may replace it
         result = None

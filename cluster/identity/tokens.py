@@ -113,7 +113,7 @@ def _describe_wrong_prefix(text: str) -> str:
 def _decode(text: str) -> bytes:
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         # A length of 4n + 1 is never valid base64.
         if len(text) % 4 == 1:
             raise Malformed("the invite token is cut short; copy the whole line") from None

@@ -21,7 +21,7 @@ class RosterDelta:
     """New valid operator records to relay and apply."""
     alarms: tuple[str, ...] = ()
 
-    def joined(self, other: "RosterDelta") -> "RosterDelta":
+    def joined(self, other: RosterDelta) -> RosterDelta:
         """Return these changes followed by `other`."""
         return RosterDelta(
             introduced=(*self.introduced, *other.introduced),

@@ -59,7 +59,7 @@ class QueueRules:
         """Return the limits that apply to a user."""
         return UserLimits(**{**self.limits.get(EVERY_USER, {}), **self.limits.get(user, {})})
 
-    def after(self, change: QueueChange) -> "QueueRules":
+    def after(self, change: QueueChange) -> QueueRules:
         """Return the settings after a command."""
         earlier = {} if change.is_reset else self.limits.get(change.user, {})
         limits = {**self.limits, change.user: {**earlier, **change.limits}}

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from cluster.gossip.view import MemberView
 
 
-def state_of(member: "MemberView") -> NodeState | None:
+def state_of(member: MemberView) -> NodeState | None:
     """Return a member's latest state; None if missing, malformed or the member is quarantined."""
     if member.state is None or member.is_quarantined:
         return None

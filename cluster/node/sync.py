@@ -48,7 +48,7 @@ class SyncRunner:
         self,
         run_one: Callable[[StartSync], Awaitable[None]],
         narrow: Narrow,
-        connected_peer: Callable[[], "Address | None"] = lambda: None,
+        connected_peer: Callable[[], Address | None] = lambda: None,
     ) -> None:
         """`narrow` reduces a sync to what is still missing.
 
@@ -129,7 +129,7 @@ class SyncRunner:
         self._prefers_full_sync = False
         self._has_more.set()
 
-    def _choose_address(self, request: StartSync) -> "Address":
+    def _choose_address(self, request: StartSync) -> Address:
         connected = self._connected_peer() if can_redirect(request) else None
         if connected is None or connected in self._running or connected == self._avoided:
             return request.address

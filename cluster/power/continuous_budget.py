@@ -15,7 +15,7 @@ the others.
 from collections import deque
 from collections.abc import Mapping
 from math import ceil
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -32,7 +32,6 @@ _MEAN_SECONDS = 40.0
 """The window of the mean: long enough that tolerated debt does not trigger emergency throttling."""
 _MEAN_SECONDS_MIN = 30.0
 """Until the readings cover this long, only the peak is checked."""
-_Limit = TypeVar("_Limit", bound=float)
 
 
 def allowance_ratio(
@@ -131,9 +130,9 @@ class OverloadWindow:
             return watts, mean_watts
         return self.compare_with(watts, mean_watts, peak_watts, now)
 
-    def compare_with(
-        self, value: float, continuous: _Limit, peak: _Limit, now: float
-    ) -> tuple[float, _Limit]:
+    def compare_with[Limit: float](
+        self, value: float, continuous: Limit, peak: Limit, now: float
+    ) -> tuple[float, Limit]:
         """Apply the rule of `compare` to any quantity, such as a breaker's amperes."""
         readings = self._readings
         readings.append(_Reading(now, value))

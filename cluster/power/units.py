@@ -43,7 +43,7 @@ class BudgetVersion:
     is_unanimous: bool = field(default=True, compare=False)
     """False if forked records conflict; the lower budget applies."""
 
-    def replaces(self, other: "BudgetVersion") -> bool:
+    def replaces(self, other: BudgetVersion) -> bool:
         """Whether this version supersedes `other`. At equal sequence, the lower budget wins."""
         return (self.sequence, -self.watts) > (other.sequence, -other.watts)
 

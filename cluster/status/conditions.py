@@ -336,7 +336,7 @@ class Condition:
     """The line of esnode.toml that ignores the condition, if any does. Not gossiped."""
 
     @classmethod
-    def of(cls, kind: str, message: str = "", subject: str = "") -> "Condition":
+    def of(cls, kind: str, message: str = "", subject: str = "") -> Condition:
         """Build a condition of a known kind, with that kind's severity."""
         traits = KIND_TRAITS[kind]
         return cls(

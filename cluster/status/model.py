@@ -142,7 +142,7 @@ class NodeState:
     pooled_draw_watts: float | None = None
     """The draw by which the node regulates; None while it keeps within its own allowance."""
 
-    def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
+    def gpu_mean(self, values: tuple[float | None, ...]) -> float | None:
         """The mean of one value over the GPUs that have it."""
         known = [value for value in values if value is not None]
         return sum(known) / len(known) if known else None

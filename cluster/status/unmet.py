@@ -82,7 +82,7 @@ class UnmetSummary:
     """Gossip carries only the first names."""
 
 
-def encode_checks(checks: NodeChecks | None) -> "Value":
+def encode_checks(checks: NodeChecks | None) -> Value:
     """Encode as bits: the lowest is `requires_budget`, and the kinds follow."""
     if checks is None:
         return None
@@ -90,7 +90,7 @@ def encode_checks(checks: NodeChecks | None) -> "Value":
     return sum(bits) + checks.requires_budget
 
 
-def decode_checks(value: "Value") -> NodeChecks | None:
+def decode_checks(value: Value) -> NodeChecks | None:
     """Return None if the field is missing or invalid. The kinds of a newer agent are ignored."""
     if type(value) is not int or value < 0:
         return None
@@ -98,7 +98,7 @@ def decode_checks(value: "Value") -> NodeChecks | None:
     return NodeChecks(unmet=frozenset(unmet), requires_budget=bool(value & 1))
 
 
-def encode_summaries(summaries: tuple[UnmetSummary, ...]) -> "Value":
+def encode_summaries(summaries: tuple[UnmetSummary, ...]) -> Value:
     """Encode the first conditions, each with as many names as fit."""
     return tuple(
         (summary.kind, summary.is_fault, summary.node_count, _first_names(summary.nodes))
@@ -113,13 +113,13 @@ def _first_names(nodes: tuple[str, ...]) -> tuple[str, ...]:
     return names
 
 
-def decode_summaries(value: "Value") -> tuple[UnmetSummary, ...]:
+def decode_summaries(value: Value) -> tuple[UnmetSummary, ...]:
     """Decode the valid entries."""
     entries = value[:_SUMMARIES_MAX] if isinstance(value, tuple) else ()
     return tuple(filter(None, map(_decode_summary, entries)))
 
 
-def _decode_summary(entry: "Value") -> UnmetSummary | None:
+def _decode_summary(entry: Value) -> UnmetSummary | None:
     from cluster.base.rows import printable
 
     match entry:

@@ -10,7 +10,6 @@ are ignored. Measurements are sent as integer tenths, ratios as thousandths.
 import contextlib
 import math
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 from cluster.base.codec import Value, decode_document, encode_document
 from cluster.base.errors import Malformed
@@ -59,7 +58,6 @@ _CONTROLS: dict[BudgetControl | None, int] = {
     BudgetControl.EXCEEDED: 3,
 }
 _LOADS = {"compute": 1, "decode": 2}
-_Value = TypeVar("_Value")
 
 
 def encode_node_state(state: NodeState) -> bytes:
@@ -388,7 +386,7 @@ class _Fields:
         value = self.next()
         return value if isinstance(value, bool) else None
 
-    def array(self, read: Callable[[Value], _Value], count_max: int) -> tuple[_Value, ...]:
+    def array[ValueT](self, read: Callable[[Value], ValueT], count_max: int) -> tuple[ValueT, ...]:
         value = self.next()
         if value is None:
             return ()

@@ -67,7 +67,7 @@ class WorkDigest:
     gpus: GpuCounts | None = None
     """None if the node has not reported it."""
 
-    def on_node(self, node: str) -> "WorkDigest":
+    def on_node(self, node: str) -> WorkDigest:
         """Return the digest with the name of the node that sent it."""
 
         def located(job: NamedJob | None) -> NamedJob | None:
@@ -79,7 +79,7 @@ class WorkDigest:
             longest_unused_job=located(self.longest_unused_job),
         )
 
-    def without_names(self) -> "WorkDigest":
+    def without_names(self) -> WorkDigest:
         """Return only the figures, which take about twenty bytes."""
         return replace(self, slowest_job=None, limited_by="", longest_unused_job=None)
 

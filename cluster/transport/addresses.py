@@ -70,7 +70,7 @@ def to_socket_address(address: Address, family: int) -> SocketAddress | None:
         host, port = split_address(address)
         bare_host, _, scope_id = host.partition("%")
         ip = ipaddress.ip_address(bare_host)
-    except (ValueError, Malformed):
+    except ValueError, Malformed:
         return None
     if port == 0:
         return None

@@ -47,7 +47,7 @@ async def _addresses(host: str) -> tuple[str, ...]:
     with trio.move_on_after(LOOKUP_SECONDS):
         try:
             answers = list(await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM))
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return ()
     hosts = dict.fromkeys(str(socket_address[0]) for *_, socket_address in answers)
     return tuple(hosts)[:ADDRESSES_PER_NAME_MAX]
@@ -197,7 +197,7 @@ def is_own_host(host: str) -> bool:
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((host, 0))
-        except (OSError, UnicodeError):  # the scope ID after `%` is untrusted
+        except OSError, UnicodeError:  # the scope ID after `%` is untrusted
             return False
     return True
 

@@ -6,7 +6,6 @@ checked here: a node with an expired certificate must stay reachable so that its
 """
 
 import ssl
-from contextlib import suppress
 from pathlib import Path
 
 from cluster.base.errors import Malformed
@@ -59,8 +58,7 @@ def _context(protocol: int, folder: Path, authority: TrustedAuthority) -> ssl.SS
     context.load_verify_locations(cadata=authority.certificate.der)
     # OpenSSL before 3 prefers X25519 anyway; from 3.5 it is part of a post-quantum exchange.
     if (3,) <= ssl.OPENSSL_VERSION_INFO < (3, 5):
-        with suppress(ssl.SSLError):  # Debian's Python 3.11.2 accepts only older curves
-            context.set_ecdh_curve(KEY_EXCHANGE)
+        context.set_ecdh_curve(KEY_EXCHANGE)
     try:
         context.load_cert_chain(folder / NODE_CHAIN, folder / NODE_KEY)
     except OSError as error:  # includes ssl.SSLError

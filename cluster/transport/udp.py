@@ -22,7 +22,7 @@ import socket
 import struct
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
@@ -59,18 +59,16 @@ _PORT_UNREACHABLE = {(2, 3, 3), (3, 1, 4)}
 
 _OWN_SEND_ERRORS = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM, errno.EMSGSIZE, errno.EPERM)
 """`sendto` errors about the current datagram; others may concern an earlier one."""
-_EffectT = TypeVar("_EffectT")
-_CoreEffectT = TypeVar("_CoreEffectT", covariant=True)
 
 
-class Core(Protocol[_CoreEffectT]):
+class Core[CoreEffectT](Protocol):
     """The driven state machine, such as `Swim` or `Peer`."""
 
-    def receive(self, came: Input, now: float) -> Sequence[_CoreEffectT]:
+    def receive(self, came: Input, now: float) -> Sequence[CoreEffectT]:
         """Handle a network input."""
         ...
 
-    def advance(self, now: float) -> Sequence[_CoreEffectT]:
+    def advance(self, now: float) -> Sequence[CoreEffectT]:
         """Run due timers."""
         ...
 
@@ -79,7 +77,7 @@ class Core(Protocol[_CoreEffectT]):
         ...
 
 
-class UdpDriver(Generic[_EffectT]):
+class UdpDriver[EffectT]:
     """Drives one state machine over one UDP socket.
 
     Effects other than `Send` go in order to `carry_out`, which must not block and may call
@@ -90,8 +88,8 @@ class UdpDriver(Generic[_EffectT]):
         self,
         *,
         udp_socket: socket.socket,
-        core: Core[_EffectT],
-        carry_out: Callable[[_EffectT], None],
+        core: Core[EffectT],
+        carry_out: Callable[[EffectT], None],
         clock: Callable[[], float],
         unix_clock: Callable[[], float],
     ) -> None:
@@ -103,7 +101,7 @@ class UdpDriver(Generic[_EffectT]):
         self._wait_scope = trio.CancelScope()
         self._core_deadline = math.inf
         self._due_seconds = math.inf
-        self._effects: deque[_EffectT] = deque()
+        self._effects: deque[EffectT] = deque()
         self._is_executing = False
         self._refused: deque[Address] = deque(maxlen=BATCH_COUNT)
         """Addresses that answered with port unreachable, and that the core has not been told about
@@ -126,7 +124,7 @@ class UdpDriver(Generic[_EffectT]):
         self._lag_max_seconds = 0.0
         return worst
 
-    def submit(self, effects: Iterable[_EffectT]) -> None:
+    def submit(self, effects: Iterable[EffectT]) -> None:
         """Execute effects produced outside the loop and update the timer."""
         self._execute(effects)
         self._set_timer()
@@ -169,7 +167,7 @@ class UdpDriver(Generic[_EffectT]):
         self.lag_seconds = late_seconds
         self._lag_max_seconds = max(self._lag_max_seconds, late_seconds)
 
-    def _execute(self, effects: Iterable[_EffectT]) -> None:
+    def _execute(self, effects: Iterable[EffectT]) -> None:
         """Execute effects in order. A reentrant call only queues its effects for the outer one."""
         self._effects.extend(effects)
         if self._is_executing:

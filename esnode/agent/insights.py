@@ -81,7 +81,7 @@ class Insights:
         power: PowerController,
         work: WorkloadManager,
         hardware_events: EventWatch,
-        held_jobs: "HeldJobs | None",
+        held_jobs: HeldJobs | None,
     ) -> None:
         self._cluster = cluster
         peers = ClusterPeers(cluster, state_folder)
@@ -241,7 +241,7 @@ async def _demand_is_off(request: Request) -> Response:
     return error_response(advice, 404, "history-off")
 
 
-def _make_alert_receivers(config: Config) -> "list[Receiver]":
+def _make_alert_receivers(config: Config) -> list[Receiver]:
     if not (config.alertmanager_url or config.alert_webhook_url):
         return []
     from esnode.control.alerts.delivery import make_receivers
@@ -250,8 +250,8 @@ def _make_alert_receivers(config: Config) -> "list[Receiver]":
 
 
 def _make_job_notices(
-    receivers: "Sequence[Receiver]", work: WorkloadManager, state_folder: Path, peers: ClusterPeers
-) -> "JobNotices | None":
+    receivers: Sequence[Receiver], work: WorkloadManager, state_folder: Path, peers: ClusterPeers
+) -> JobNotices | None:
     webhooks = [receiver for receiver in receivers if not receiver.is_alertmanager]
     if not webhooks:
         return None
@@ -262,12 +262,12 @@ def _make_job_notices(
 
 def make_cluster_alerts(
     config: Config,
-    receivers: "Sequence[Receiver]",
+    receivers: Sequence[Receiver],
     cache: SnapshotCache,
     cluster: ClusterService,
     peers: ClusterPeers,
-    held_jobs: "HeldJobs | None" = None,
-) -> "ClusterAlerts | None":
+    held_jobs: HeldJobs | None = None,
+) -> ClusterAlerts | None:
     """Build the sender of cluster alerts; None if it is off or has no receiver."""
     # A site with an Alertmanager may get the same alerts from the Prometheus rules.
     is_auto = config.cluster_alerts == "auto" and not config.alertmanager_url
@@ -291,7 +291,7 @@ def _is_scraped(cache: SnapshotCache) -> bool:
 
 def _make_demand_recorder(
     config: Config, state_folder: Path, cache: SnapshotCache, power: PowerController
-) -> "Recorder | None":
+) -> Recorder | None:
     if not config.power_demand_retention_days:
         return None
     from esnode.insights.history.demand import DemandRecorder
@@ -330,7 +330,7 @@ def _make_minute_recorder(
 
 def _make_recorder(
     config: Config, environment: Mapping[str, str], cache: SnapshotCache
-) -> "Recorder | None":
+) -> Recorder | None:
     if not config.enable_local_tsdb:
         return None
     from esnode.insights.history.database import history_directory
@@ -343,7 +343,7 @@ def _make_recorder(
     return Recorder(history_directory(config, environment), config, latest)
 
 
-def _make_pod_watch(config: Config, environment: Mapping[str, str]) -> "PodWatch | None":
+def _make_pod_watch(config: Config, environment: Mapping[str, str]) -> PodWatch | None:
     settings = kubernetes_settings(config, environment)
     if settings is None or not (config.enable_aiops or config.scheduler == "kubernetes"):
         return None

@@ -33,7 +33,7 @@ class LazyWebView:
                 )
         return await self._views[hides_names].respond(request)
 
-    def _load(self, hides_names: bool) -> "WebView":
+    def _load(self, hides_names: bool) -> WebView:
         from esnode.agent.api.routes.web_view import WebView
 
         return WebView(hiding_names(self._app, Restriction()) if hides_names else self._app)

@@ -19,7 +19,7 @@ REST_SECONDS_MAX = 6.0
 """A little more than the default `scrape_interval`. A longer one must not delay `/healthz`."""
 _EARLY_SECONDS = 0.5
 
-_BEAT: ContextVar["Beat | None"] = ContextVar("beat", default=None)
+_BEAT: ContextVar[Beat | None] = ContextVar("beat", default=None)
 """A context variable, because a simulation runs several agents in one event loop."""
 
 

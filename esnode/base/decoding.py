@@ -8,11 +8,10 @@ non-UTF-8 bytes in file and process names.
 import json
 import math
 import sys
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
-T = TypeVar("T")
 Finite = Annotated[float, msgspec.Meta(ge=-sys.float_info.max, le=sys.float_info.max)]
 
 
@@ -27,7 +26,7 @@ def parse_object(text: bytes, error: type[Exception]) -> dict[str, Any]:
     return document
 
 
-def convert(value: object, kind: type[T], error: type[Exception]) -> T:
+def convert[T](value: object, kind: type[T], error: type[Exception]) -> T:
     """Build a `kind` from parsed JSON, or raise `error` naming the invalid field."""
     try:
         return msgspec.convert(value, kind)

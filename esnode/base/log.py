@@ -94,7 +94,7 @@ def _is_journal(file: TextIO | None) -> bool:
     """Whether systemd has connected this very file to the journal."""
     try:
         status = None if file is None else os.fstat(file.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     stream = os.environ.get("JOURNAL_STREAM")
     return status is not None and stream == f"{status.st_dev}:{status.st_ino}"

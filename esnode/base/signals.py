@@ -36,7 +36,7 @@ def run_with_graceful_shutdown(
     for number in HANDLED_SIGNALS:
         signal.signal(number, handle)
 
-    def report(unraisable: "sys.UnraisableHookArgs") -> None:
+    def report(unraisable: sys.UnraisableHookArgs) -> None:
         # The interpreter prints a traceback for a signal that arrives while its handler changes.
         if "ignored due to race condition" not in str(unraisable.exc_value):
             previous_hook(unraisable)

@@ -102,7 +102,7 @@ def announced_address(path: Path) -> str | None:
         address = str(document["addresses"][0])
         if not _is_held(path / LOCK_NAME):
             return None  # stale file of a killed agent
-    except (OSError, ValueError, KeyError, IndexError, TypeError, OverflowError):
+    except OSError, ValueError, KeyError, IndexError, TypeError, OverflowError:
         return None
     return address.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
@@ -111,7 +111,7 @@ def announced_pid(path: Path) -> int | None:
     """Return the process of the agent using this state directory; ``None`` if none is running."""
     try:
         pid = int(json.loads((path / ADDRESS_NAME).read_text())["pid"])
-    except (OSError, ValueError, KeyError, TypeError, OverflowError):
+    except OSError, ValueError, KeyError, TypeError, OverflowError:
         return None
     return pid if has_agent(path) else None
 

@@ -8,15 +8,13 @@ import contextlib
 import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 import trio
 
 from cluster.base.files import CredentialsError, replace_file
 from esnode.base.decoding import convert, parse_object
-
-T = TypeVar("T")
 
 FORMAT_VERSION = 1
 TIMEOUT_SECONDS = 5.0
@@ -71,7 +69,7 @@ class BlockingCalls:
     def __init__(self) -> None:
         self._limiter = trio.CapacityLimiter(1)
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run[T](self, call: Callable[[], T]) -> T:
         """Return the call's result, or raise `TimeoutError`."""
         with trio.move_on_after(TIMEOUT_SECONDS):
             return await trio.to_thread.run_sync(
@@ -80,7 +78,7 @@ class BlockingCalls:
         raise TimeoutError(f"timed out after {TIMEOUT_SECONDS:g} s")
 
 
-class StateFile(Generic[T]):
+class StateFile[T]:
     """Stores one value. `kind()` is the value of a missing file.
 
     Data that could not be loaded is never overwritten. A damaged file is renamed. A file that

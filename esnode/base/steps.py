@@ -9,25 +9,23 @@ A thread would not do: it holds the interpreter lock for 5 ms after each system 
 
 import json
 from collections.abc import Callable, Generator, Iterable
-from typing import TypeAlias, TypeVar, cast
+from typing import cast
 
-_T = TypeVar("_T")
-_R = TypeVar("_R")
-Steps: TypeAlias = Generator[None, None, _R]
+type Steps[R] = Generator[None, None, R]
 _ITEMS_PER_STEP = 64
 _encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 
 
-def at_once(steps: Steps[_R]) -> _R:
+def at_once[R](steps: Steps[R]) -> R:
     """Run the steps without a pause."""
     try:
         while True:
             next(steps)
     except StopIteration as end:
-        return cast("_R", end.value)
+        return cast("R", end.value)
 
 
-def mapped(function: Callable[[_T], _R], items: Iterable[_T]) -> Steps[list[_R]]:
+def mapped[T, R](function: Callable[[T], R], items: Iterable[T]) -> Steps[list[R]]:
     """Apply a cheap function to each item."""
     results = []
     for item in items:

@@ -5,20 +5,17 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TypeVar
 
 import trio
 
 from esnode.base.thread_pools import thread_pool
 from esnode.base.user_folders import FolderHung
 
-_Result = TypeVar("_Result")
-
 _THREADS_MAX = 256
 """With an automounter, each user's home is a mount of its own."""
 
 
-async def check_user_files(check: Callable[..., _Result], *arguments: object) -> _Result:
+async def check_user_files[Result](check: Callable[..., Result], *arguments: object) -> Result:
     """Run a check in a thread. It must `reach` its paths, and its caller use `files_deadline`."""
     pool = thread_pool(__name__, _THREADS_MAX)
     return await trio.to_thread.run_sync(check, *arguments, abandon_on_cancel=True, limiter=pool)

@@ -3,13 +3,10 @@
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 import trio
 
 from cluster.base import system
-
-Answer = TypeVar("Answer")
 
 DEADLINE_SECONDS = 3.0
 _LOOKUPS_MAX = 4
@@ -22,7 +19,7 @@ class UserLookupTimeout(Exception):
     """A user lookup timed out."""
 
 
-async def run_user_lookup(
+async def run_user_lookup[Answer](
     lookup: Callable[[], Answer], *, deadline_seconds: float = DEADLINE_SECONDS
 ) -> Answer:
     """Run a blocking user lookup in a thread; raise `UserLookupTimeout` on timeout."""
@@ -35,7 +32,7 @@ async def name_of(user_id: int) -> str:
     """Return the user name, or the UID as text if it is unknown or the lookup times out."""
     try:
         return (await run_user_lookup(partial(system.find_user, user_id))).pw_name
-    except (KeyError, UserLookupTimeout):
+    except KeyError, UserLookupTimeout:
         return str(user_id)
 
 
@@ -43,7 +40,7 @@ async def name_of_group(group_id: int) -> str:
     """Return the group's name, or its ID as text if it is unknown or the lookup times out."""
     try:
         return (await run_user_lookup(partial(system.find_group, group_id))).gr_name
-    except (KeyError, UserLookupTimeout):
+    except KeyError, UserLookupTimeout:
         return str(group_id)
 
 

@@ -157,7 +157,7 @@ def exit_if_unreadable(folder: Path) -> Iterator[None]:
         fail(f"{folder}: cannot be read: {error.strerror}", code=EXIT_DEGRADED)
 
 
-def _entries(folder: Path, what: str | None, since: float | None) -> "Iterator[AuditEntry]":
+def _entries(folder: Path, what: str | None, since: float | None) -> Iterator[AuditEntry]:
     from esnode.control.audit import is_about, read_entries
 
     for entry in read_entries(folder):
@@ -165,6 +165,6 @@ def _entries(folder: Path, what: str | None, since: float | None) -> "Iterator[A
             yield entry
 
 
-def _number(entry: "AuditEntry") -> int:
+def _number(entry: AuditEntry) -> int:
     number = entry.fields["number"]
     return number if isinstance(number, int) else 0

@@ -69,7 +69,7 @@ def check_selinux(state_dir: Path, procfs: Path, sysfs: Path) -> Iterator[Check]
     try:
         is_enforcing = (sysfs / "fs/selinux/enforce").read_text().strip() == "1"
         domain = (procfs / f"{pid}/attr/current").read_text().strip("\0\n").split(":")[2]
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return  # no SELinux, or the process is hidden from this user
     if domain != "init_t":
         yield Check(subject="SELinux", state="ok", detail=f"the agent runs in {domain}")
@@ -125,7 +125,7 @@ def check_nvidia_module(procfs: Path, dev: Path = Path("/dev")) -> Check:
     version = procfs / "driver/nvidia/version"
     try:
         line = version.read_text().splitlines()[0]
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return Check(
             subject="nvidia module",
             state="missing",
@@ -281,7 +281,7 @@ def clock_is_synchronised() -> bool | None:
         # struct timex begins with modes (int, padded) and holds status at offset 40 on 64-bit.
         timex = ctypes.create_string_buffer(256)
         code = libc.adjtimex(timex)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     if code < 0:
         return None
@@ -347,7 +347,7 @@ def filesystem_type(path: Path, procfs: Path) -> str | None:
         try:
             mountpoint = fields[4]
             kind = fields[fields.index("-") + 1]
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             continue
         is_inside = resolved == mountpoint or resolved.startswith(mountpoint.rstrip("/") + "/")
         if is_inside and len(mountpoint) >= len(longest_mountpoint):

@@ -127,7 +127,7 @@ def _read_caption(path: str | None) -> str:
 
 def _backend(
     ctx: click.Context, *, operator_dir: str | None, socket_path: str | None = None, **overview: Any
-) -> "Backend":
+) -> Backend:
     from esnode.client import AgentEndpoint, AgentUnreachable, url_endpoint
     from esnode.views.console.backend import Backend
 

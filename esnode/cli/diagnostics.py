@@ -132,13 +132,13 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         sys.exit(EXIT_DEGRADED)
 
 
-def _agent_status(endpoint: "AgentEndpoint | None") -> NodeStatus | None:
+def _agent_status(endpoint: AgentEndpoint | None) -> NodeStatus | None:
     """Return None without an answer, which `check_agent` reports."""
     from esnode.client import AgentRefused, AgentUnreachable, fetch_status
 
     try:
         return None if endpoint is None else fetch_status(endpoint)
-    except (AgentUnreachable, AgentRefused):
+    except AgentUnreachable, AgentRefused:
         return None
 
 
@@ -191,7 +191,7 @@ def _bundle_path(path: Path) -> Path:
 
 
 def _write_bundle(
-    path: Path, config: Config, checks: list[Check], reading: Reading, agent: "AgentEndpoint | None"
+    path: Path, config: Config, checks: list[Check], reading: Reading, agent: AgentEndpoint | None
 ) -> None:
     from esnode.cli.bundle.archive import collect, write_archive
 
@@ -204,7 +204,7 @@ def _write_bundle(
     echo(f"Wrote {path} ({len(files)} redacted files). Review it before sharing.", err=True)
 
 
-def check_agent(url: "str | AgentEndpoint") -> Iterator[Check]:
+def check_agent(url: str | AgentEndpoint) -> Iterator[Check]:
     """Check that the agent responds, has this version, reads its sources, and drops no series."""
     from esnode.client import AgentRefused, AgentUnreachable, fetch_status
 
@@ -276,7 +276,7 @@ def _check_agent_sources(status: NodeStatus) -> Iterator[Check]:
             yield Check(subject=f"  source {name}", state="broken", detail=source["reason"])
 
 
-def _check_node_meter(endpoint: "AgentEndpoint") -> Iterator[Check]:
+def _check_node_meter(endpoint: AgentEndpoint) -> Iterator[Check]:
     """Report the meter's timing, which only a running agent has had the time to learn."""
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.client.routes import fetch

@@ -182,7 +182,7 @@ def event_lines(event: Event, *, is_colored: bool) -> list[str]:
 
 def _follow(
     ctx: click.Context,
-    endpoint: "AgentEndpoint",
+    endpoint: AgentEndpoint,
     gpu: str | None,
     since: float | None,
     *,
@@ -224,7 +224,7 @@ def _follow(
         endpoint = query_endpoint(ctx, known=endpoint)
 
 
-def _uuid_of(endpoint: "AgentEndpoint", index: str) -> str:
+def _uuid_of(endpoint: AgentEndpoint, index: str) -> str:
     """Resolve a GPU index. Events are stored by UUID, because indices can change."""
     from esnode.client.routes import fetch
 

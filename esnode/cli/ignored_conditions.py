@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 _LINES_MAX = 8
 
 
-def ignored_entries(status: "NodeStatus") -> set[str]:
+def ignored_entries(status: NodeStatus) -> set[str]:
     """Return ``KIND:SUBJECT`` of each present condition that the agent ignores."""
     return {
         condition["subject"]
@@ -21,7 +21,7 @@ def ignored_entries(status: "NodeStatus") -> set[str]:
     }
 
 
-def ignored_gpus(status: "NodeStatus") -> set[str]:
+def ignored_gpus(status: NodeStatus) -> set[str]:
     """Return the UUIDs of the GPUs whose failed readings the agent ignores."""
     return {
         source["target"]
@@ -30,7 +30,7 @@ def ignored_gpus(status: "NodeStatus") -> set[str]:
     }
 
 
-def ignore_advice(status: "NodeStatus") -> str:
+def ignore_advice(status: NodeStatus) -> str:
     """Return the lines of esnode.toml that would each end one warning; empty if there is none."""
     conditions = status.get("conditions", ())
     warnings = (condition for condition in conditions if condition["severity"] != "info")
@@ -47,7 +47,7 @@ def ignore_advice(status: "NodeStatus") -> str:
     return "\n  ".join((head, *lines))
 
 
-def ignore_checks(configured: Sequence[str], status: "NodeStatus | None") -> Iterator["Check"]:
+def ignore_checks(configured: Sequence[str], status: NodeStatus | None) -> Iterator[Check]:
     """List the entries in force, or the configured ones if no agent runs."""
     from esnode.cli.checks import Check
 
@@ -70,7 +70,7 @@ def ignore_checks(configured: Sequence[str], status: "NodeStatus | None") -> Ite
             yield Check(subject="  present now", state="note", detail=condition["message"])
 
 
-def _names_unknown_gpu(entry: str, status: "NodeStatus") -> bool:
+def _names_unknown_gpu(entry: str, status: NodeStatus) -> bool:
     """Whether an entry is for one GPU, but matches neither a GPU nor a present condition."""
     from esnode.model.readings.ignoring.entries import IgnoredConditions
     from esnode.model.readings.ignoring.kinds import DIAGNOSES, Parts

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -48,8 +48,6 @@ if TYPE_CHECKING:
 _TIMEOUT_SECONDS = 35.0
 """The agent waits 15 s for its peers, and another request may be ahead of this one."""
 _REFRESH_SECONDS = 2.0
-_Document = TypeVar("_Document", bound=Mapping[str, object])
-_Job = TypeVar("_Job", bound=AnyJob)
 _NO_OPEN_JOBS = "queued or running jobs (--all includes finished jobs)"
 _STATE_SYNONYMS = {
     "moving": "handed",
@@ -117,7 +115,7 @@ def nodes(
         _cluster_table(ctx, "nodes", is_watching, node=node, as_json=as_json, **table_options)
         return
 
-    def render(document: "NodeStatus") -> tuple[str, list[str]]:
+    def render(document: NodeStatus) -> tuple[str, list[str]]:
         reading = document.get("node_power")
         row = {
             "name": document["hostname"],
@@ -240,7 +238,7 @@ def jobs(
     endpoint = control_endpoint(ctx) if is_local else query_endpoint(ctx)
     absent_states: list[str] = []
 
-    def selected(listed: list[_Job]) -> list[_Job]:
+    def selected[Job: AnyJob](listed: list[Job]) -> list[Job]:
         present = {state for job in listed for state in _states_of(job)}
         # If no job is in a wanted state, `no_match` names the states that there are.
         absent_states[:] = [] if present & wanted_states else sorted(present)
@@ -440,18 +438,18 @@ def of_nodes(document: ClusterGpus, names: Sequence[str]) -> ClusterGpus:
     return narrowed
 
 
-def _print(
-    endpoint: "AgentEndpoint",
-    read: Callable[[], _Document],
-    render: Callable[[_Document], tuple[str, list[str]]],
+def _print[Document: Mapping[str, object]](
+    endpoint: AgentEndpoint,
+    read: Callable[[], Document],
+    render: Callable[[Document], tuple[str, list[str]]],
     *,
     as_json: bool,
     is_watching: bool,
     indent: int | None = 2,
-) -> _Document | None:
+) -> Document | None:
     """Print a listing and its notes. Return its document, which is empty after watching."""
 
-    def screen(document: _Document, width: int | None) -> str:
+    def screen(document: Document, width: int | None) -> str:
         with parsing_response(endpoint.shown):
             text, notes = render(document)
         return json.dumps(document) if as_json else "\n".join((*notes, text))
@@ -468,13 +466,13 @@ def _print(
     return document
 
 
-def _fetch_jobs(endpoint: "AgentEndpoint", *, is_all: bool, user: str = "") -> ClusterJobList:
+def _fetch_jobs(endpoint: AgentEndpoint, *, is_all: bool, user: str = "") -> ClusterJobList:
     return fetch_cluster_jobs(
         endpoint, is_all=is_all, timeout_seconds=_TIMEOUT_SECONDS, may_be_standalone=True, user=user
     )
 
 
-def _fetch_gpus(endpoint: "AgentEndpoint") -> ClusterGpus:
+def _fetch_gpus(endpoint: AgentEndpoint) -> ClusterGpus:
     from esnode.client.routes import fetch
 
     return fetch(endpoint, CLUSTER_GPUS, timeout_seconds=_TIMEOUT_SECONDS)

@@ -15,7 +15,7 @@ from esnode.base.clock import monotonic_seconds
 from esnode.cli.shared.context import EXIT_DEGRADED, client_config, wants_color
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.interrupts import until_interrupted
-from esnode.cli.shared.options import Command, folder_of_agent
+from esnode.cli.shared.options import folder_of_agent
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.model.documents.overview import NodeOverview
 from esnode.views.text.cluster_text import colored, plain
@@ -24,7 +24,7 @@ from esnode.views.text.tables.table import TableStyle, lay_out
 from esnode.views.text.text import one_line
 
 
-def with_overview_options(command: Command) -> Command:
+def with_overview_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that `overview_reader` takes."""
     for option in (
         click.option("--no-net", is_flag=True, help="List the node's peers without dialing them."),
@@ -137,7 +137,9 @@ def _lines(document: NodeOverview, *, is_colored: bool) -> Iterator[str]:
         if rows:
             lines = lay_out(rows, table.columns, style).text.split("\n")
             header_level = "info"
-            yield from map(marked, lines, [header_level, *(row["level"] for row in rows)])
+            yield from map(
+                marked, lines, [header_level, *(row["level"] for row in rows)], strict=False
+            )
         elif not notes:
             yield f"  {table.empty}"
         yield from (marked(one_line(note["text"]), note["level"]) for note in notes)

@@ -141,7 +141,7 @@ def report(
         ctx.exit(EXIT_DEGRADED)
 
 
-def _page(document: "Report", racks: "ReportRacks") -> "Page":
+def _page(document: Report, racks: ReportRacks) -> Page:
     from esnode.cli.report_racks import prediction_lines
     from esnode.views.text import html_page as html
 

@@ -67,7 +67,7 @@ class ReportRacks:
     def _cluster(self) -> ClusterStatus | None:
         try:
             return fetch(self._endpoint, CLUSTER_STATUS)
-        except (AgentRefused, AgentUnreachable):  # not in a cluster
+        except AgentRefused, AgentUnreachable:  # not in a cluster
             return None
 
     def _domain(self, cluster: ClusterStatus, rack: str) -> DomainStatus | None:
@@ -90,7 +90,7 @@ class ReportRacks:
                 show,
             )
 
-    def add_charts(self, page: "Page") -> None:
+    def add_charts(self, page: Page) -> None:
         """Chart the recorded draw of each rack that has a budget."""
         from esnode.views.text import html_page as html
 

@@ -100,7 +100,7 @@ def _path_problems(name: str, path: str) -> Iterator[str]:
 def _is_user(name: str) -> bool:
     try:
         system.find_user(int(name) if name.isdecimal() else name)
-    except (KeyError, ValueError, OverflowError):
+    except KeyError, ValueError, OverflowError:
         return False
     return True
 

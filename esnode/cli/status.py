@@ -52,18 +52,18 @@ def status(ctx: click.Context, as_json: bool, *, is_wide: bool = False) -> None:
         sys.exit(EXIT_DEGRADED)
 
 
-def _has_warning(document: "NodeStatus") -> bool:
+def _has_warning(document: NodeStatus) -> bool:
     return any(condition["severity"] != "info" for condition in document.get("conditions", ()))
 
 
-def _awaits_gpus(document: "NodeStatus") -> bool:
+def _awaits_gpus(document: NodeStatus) -> bool:
     return any(
         source["collector"] == "gpu" and source["state"] == "pending"
         for source in document["sources"]
     )
 
 
-def render(document: "NodeStatus", *, is_colored: bool, is_wide: bool = True) -> str:
+def render(document: NodeStatus, *, is_colored: bool, is_wide: bool = True) -> str:
     """Render the status screen. `is_wide` adds absent hardware other than GPUs."""
     document = sanitize_document(document)  # tags and remote documents are untrusted
 
@@ -78,7 +78,7 @@ def render(document: "NodeStatus", *, is_colored: bool, is_wide: bool = True) ->
     return "\n\n".join(part for part in parts if part)
 
 
-def _summary(document: "NodeStatus", paint: Any) -> str:
+def _summary(document: NodeStatus, paint: Any) -> str:
     score = document["degradation_score"]
     if not document["healthy"]:
         word = "NOT HEALTHY"
@@ -103,7 +103,7 @@ def _summary(document: "NodeStatus", paint: Any) -> str:
     return f"{head}\n{tags}" if tags else head
 
 
-def _rack(document: "NodeStatus", *, is_colored: bool) -> str:
+def _rack(document: NodeStatus, *, is_colored: bool) -> str:
     """Render the node's cluster and the verdict on its rack; empty outside a cluster."""
     if not (cluster := document.get("cluster")):
         return ""
@@ -116,7 +116,7 @@ def _rack(document: "NodeStatus", *, is_colored: bool) -> str:
     return fitted("\n".join(f"{name:<9}{text}" for name, text in rows), indent=11)
 
 
-def _machine(document: "NodeStatus") -> str:
+def _machine(document: NodeStatus) -> str:
     """Render the host's CPU, memory, disk, network and power, one labelled line each."""
     averages = document["load_avg_1m"], document["load_avg_5m"], document["load_avg_15m"]
     loads = " ".join(number(load, digits=2) for load in averages)
@@ -154,7 +154,7 @@ def _machine(document: "NodeStatus") -> str:
     return "\n".join(f"{name:<9}{text}" for name, text in rows)
 
 
-def _gpus(document: "NodeStatus", paint: Any) -> str:
+def _gpus(document: NodeStatus, paint: Any) -> str:
     """Render the table of GPUs. A GPU that is down is red, and a degraded one is yellow."""
     rows = []
     for gpu in document["gpus"]:
@@ -190,7 +190,7 @@ def _gpus(document: "NodeStatus", paint: Any) -> str:
     return "\n".join(lines)
 
 
-def _instances(document: "NodeStatus") -> str:
+def _instances(document: NodeStatus) -> str:
     """Render the MIG instances; empty if there are none."""
     rows = []
     for gpu in document["gpus"]:
@@ -209,7 +209,7 @@ def _instances(document: "NodeStatus") -> str:
     return table(["MIG", "Profile", "Util", "Memory", "UUID"], rows, right=(2, 3)) if rows else ""
 
 
-def _links(document: "NodeStatus") -> list[str]:
+def _links(document: NodeStatus) -> list[str]:
     """One line for each GPU whose NVLinks are not all up. A card without a bridge has none up."""
     ignored = ignored_entries(document)
     return [
@@ -221,7 +221,7 @@ def _links(document: "NodeStatus") -> list[str]:
     ]
 
 
-def _others(document: "NodeStatus") -> str:
+def _others(document: NodeStatus) -> str:
     """List the GPU workloads that esnode does not manage."""
     gpus_of: dict[str, list[str]] = {}
     for gpu in document["gpus"]:
@@ -241,7 +241,7 @@ def _throttle(reasons: list[str] | None) -> str:
     return ", ".join(reason for reason in reasons if reason != "gpu_idle") or "none"
 
 
-def problem_lines(document: "NodeStatus", paint: Any, *, is_wide: bool = True) -> list[str]:
+def problem_lines(document: NodeStatus, paint: Any, *, is_wide: bool = True) -> list[str]:
     """Return up to three blocks: the problems, how to ignore them, and the missing collectors."""
     problems = [
         *_flag_lines(document, paint),
@@ -268,7 +268,7 @@ def problem_lines(document: "NodeStatus", paint: Any, *, is_wide: bool = True) -
     return blocks
 
 
-def _flag_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
+def _flag_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
     """Yield the degradation flags, except those that only repeat a power brake's condition."""
     from esnode.model.readings.clock_causes import is_brake_only
 
@@ -289,7 +289,7 @@ def _flag_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
         yield paint(f"! {flag['kind']} {name}: {detail}".replace(" :", ":"), "yellow")
 
 
-def _condition_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
+def _condition_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
     # Degradation flags, overheating GPUs and failing collectors have more detailed lines.
     detailed = {(flag["kind"], flag["subject"]) for flag in document["degradation_flags"]}
     for condition in document.get("conditions", ()):
@@ -302,7 +302,7 @@ def _condition_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
         yield f"- {text}" if condition["severity"] == "info" else paint(f"! {text}", "red")
 
 
-def _gpu_failure_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
+def _gpu_failure_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
     """Yield the GPUs that are down, and what the driver has lost or lacks."""
     down = {gpu["uuid"]: gpu for gpu in document["gpus"] if gpu["up"] is False}
     ignored = ignored_gpus(document)
@@ -325,7 +325,7 @@ def _gpu_failure_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
             yield paint(f"! {entry['reason']}", "yellow")
 
 
-def _agent_failure_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
+def _agent_failure_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
     """Yield failing collectors, dropped metric series and failing alert receivers."""
     down_uuids = {gpu["uuid"] for gpu in document["gpus"] if gpu["up"] is False}
     for source in document["sources"]:

@@ -4,7 +4,7 @@ import json
 import sys
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import click
 
@@ -12,12 +12,10 @@ from esnode.base.clock import monotonic_seconds
 from esnode.cli.shared.options import note
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 
-_Document = TypeVar("_Document", bound=Mapping[str, object])
 
-
-def refresh(
-    read: Callable[[], _Document],
-    show: Callable[[_Document, int | None], str],
+def refresh[Document: Mapping[str, object]](
+    read: Callable[[], Document],
+    show: Callable[[Document, int | None], str],
     interval_seconds: float,
     *,
     as_json: bool,
@@ -43,7 +41,7 @@ def refresh(
                 _report_unreachable(screen, str(error), last_output, sequence, is_terminal, as_json)
             else:
                 if as_json:  # `show` only prints it
-                    document = cast("_Document", {**document, "seq": sequence})
+                    document = cast("Document", {**document, "seq": sequence})
                 last_output = show(document, terminal_width())
                 if is_terminal:
                     screen.draw(f"{command}   Ctrl-C to exit", last_output)

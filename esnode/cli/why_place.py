@@ -142,7 +142,7 @@ def _advice(endpoint: AgentEndpoint, node: MemberStatus, *, with_holders: bool) 
     """
     try:
         power = fetch(endpoint, NODE_POWER, node_id=None if node["is_asked"] else node["id"])
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return ""
     holders = watt_holders(power) if with_holders else ""
     return f"{holders} {budget_advice(power, _ways_out(endpoint, power))}".strip()
@@ -161,12 +161,12 @@ def _ways_out(endpoint: AgentEndpoint, power: NodePowerStatus) -> list[str]:
         return []
     try:
         return present_strict_advice(endpoint, domain)
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return []
 
 
 def _read_cluster(endpoint: AgentEndpoint, name: str) -> ClusterStatus | None:
     try:
         return fetch(endpoint, CLUSTER_STATUS, query=problems_query(name))
-    except (AgentRefused, AgentUnreachable):  # the node is in no cluster
+    except AgentRefused, AgentUnreachable:  # the node is in no cluster
         return None

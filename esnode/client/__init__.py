@@ -272,7 +272,7 @@ def _url(endpoint: AgentEndpoint, path: str) -> SplitResult:
     """Return the URL of a request. The endpoint's URL can have a login and a path prefix."""
     try:
         return urlsplit(parse_url(endpoint.base_url) + path)
-    except (BadValue, ValueError):
+    except BadValue, ValueError:
         raise AgentUnreachable(_not_a_url_text(endpoint)) from None
 
 
@@ -364,7 +364,7 @@ def _check_response(endpoint: AgentEndpoint, path: str, response: Response) -> N
         problem = json.loads(response.content)
         line = str(problem["error"])
         code = str(problem.get("code", ""))
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         text = response.text.strip().splitlines()[:1]
         detail = f": {text[0][:200]}" if text else ""
         line = f"{endpoint.shown}{path} answered {status}{detail}"
@@ -385,7 +385,7 @@ def _read_document(endpoint: AgentEndpoint, response: Response, schema: str) -> 
     try:
         document = json.loads(response.content)
         actual_schema = document["schema"]
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         actual_schema = ""
     if not str(actual_schema).startswith(schema):
         raise AgentRefused(_not_an_agent_text(endpoint))

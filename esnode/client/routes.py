@@ -3,13 +3,11 @@
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeVar, cast
+from typing import cast
 
 from esnode import client
 from esnode.model.routes.cluster import READ_FROM_NODE
 from esnode.model.routes.route import Query, Route
-
-_Document = TypeVar("_Document")
 
 _WRITE_TIMEOUT_SECONDS = 30.0
 """A change waits for the agent's disk, and giving up on it leaves its outcome unknown."""
@@ -27,15 +25,15 @@ def patient_reads(*, is_on: bool = True) -> Iterator[None]:
         _are_reads_patient.reset(token)
 
 
-def fetch(
+def fetch[Document](
     endpoint: client.AgentEndpoint,
-    route: Route[_Document],
+    route: Route[Document],
     *segments: str,
     query: Query | None = None,
     body: Mapping[str, object] | None = None,
     node_id: str | None = None,
     timeout_seconds: float | None = None,
-) -> _Document:
+) -> Document:
     """Call a route. Only the document's schema name is checked, so a newer agent's keys survive.
 
     Args:
@@ -60,4 +58,4 @@ def fetch(
         order=None if is_read else body or {},
         timeout_seconds=timeout_seconds,
     )
-    return cast("_Document", document)
+    return cast("Document", document)

@@ -28,7 +28,7 @@ def _toml_list(text: str) -> object:
 
     try:
         return tomllib.loads(f"entries = {text}")["entries"]
-    except (tomllib.TOMLDecodeError, RecursionError):
+    except tomllib.TOMLDecodeError, RecursionError:
         raise BadValue('is not a list; write ["swap", "gpu_fault:0"] or swap,gpu_fault:0') from None
 
 

@@ -61,7 +61,7 @@ _TYPO_SIMILARITY = 0.8
 class ConfigError(Exception):
     """The configuration is invalid; `problems` has one message per error."""
 
-    def __init__(self, problems: Sequence[str], rest: "LoadedConfig | None" = None) -> None:
+    def __init__(self, problems: Sequence[str], rest: LoadedConfig | None = None) -> None:
         super().__init__("; ".join(problems))
         self.problems = tuple(problems)
         self.rest = rest

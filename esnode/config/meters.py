@@ -9,7 +9,6 @@ a *preset* stands for the points of a known vendor.
 import difflib
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from cluster.base.ids import parse_rack
@@ -23,8 +22,6 @@ from esnode.config.values import parse_boolean, parse_interval_seconds, parse_te
 from esnode.drivers.meters import spec as specs
 from esnode.drivers.meters.presets import PRESETS
 from esnode.drivers.meters.spec import MeterSpec, PointSpec, Secret
-
-T = TypeVar("T")
 
 TABLES_MAX = 1000
 MAX_WATTS = {"rack": 2e6, "domain": 2e9, "node": 1e5, "facility": 2e9, "it": 2e9, "sensor": 2e9}
@@ -80,11 +77,11 @@ class _Table:
         self.given = {**table, **params}
         self._known = {"params"}
 
-    def get(self, key: str, parse: Callable[[object], T], default: T) -> T:
+    def get[T](self, key: str, parse: Callable[[object], T], default: T) -> T:
         self._known.add(key)
         return self.require(key, parse) if key in self.given else default
 
-    def require(self, key: str, parse: Callable[[object], T], hint: str = "") -> T:
+    def require[T](self, key: str, parse: Callable[[object], T], hint: str = "") -> T:
         self._known.add(key)
         if key not in self.given:
             raise BadValue(f"{key} is missing{hint}")

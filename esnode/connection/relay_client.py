@@ -80,7 +80,7 @@ class Relay:
         self._reconnect = False
         self._session.close()
 
-    def _connected(self) -> "_Session":
+    def _connected(self) -> _Session:
         with self._lock:
             if self._reconnect and self._session.is_ended:
                 if monotonic_seconds() < self._retry_at:
@@ -147,7 +147,7 @@ class _Session:
         except Empty:
             raise self._lost(f"no reply within {seconds:g} s", suffix) from None
 
-    def _slow_reply(self, inbox: "SimpleQueue[_Message | None]", seconds: float) -> _Message:
+    def _slow_reply(self, inbox: SimpleQueue[_Message | None], seconds: float) -> _Message:
         """A large cluster's agent extends the timeout, so wait while the connection works."""
         while True:
             try:
@@ -190,7 +190,7 @@ class _Session:
                 _, inbox = self._inboxes.popitem()
                 inbox.put(None)
 
-    def _send(self, arguments: _Message) -> "tuple[int, SimpleQueue[_Message | None]]":
+    def _send(self, arguments: _Message) -> tuple[int, SimpleQueue[_Message | None]]:
         inbox: SimpleQueue[_Message | None] = SimpleQueue()
         with self._lock:
             if not self.is_ended:
@@ -250,7 +250,7 @@ def _parse_reply(line: bytes) -> _Message | None:
     """Return None for other output, such as the banner of a login shell."""
     try:
         reply: _Message = json.loads(line[max(0, line.find(b'{"')) :])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     match reply:
         case (

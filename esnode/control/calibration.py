@@ -52,12 +52,12 @@ class Run:
 
     id: str
     user: str
-    experiment: "Experiment"
+    experiment: Experiment
     margin_ratio: float
     renewed_seconds: float
-    result: "Result | None" = None
+    result: Result | None = None
     error: str = ""
-    self_test: "SelfTest | None" = None
+    self_test: SelfTest | None = None
     """The experiment, if it is a self-test."""
 
 
@@ -207,7 +207,7 @@ class Calibrator:
             log.exception("calibration_failed")
             run.error = "internal error; see the agent's log, and report this as a bug"
 
-    def _replace_learned_reserve(self, result: "Result") -> None:
+    def _replace_learned_reserve(self, result: Result) -> None:
         """Let a measurement under full load overrule a higher learned reserve."""
         writer = self._power.limits.writer
         rest_watts = result.measured.rest_watts

@@ -15,7 +15,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 import trio
@@ -62,7 +61,6 @@ from esnode.control.kill_switch import end_pause, make_pause, pauses_while_unrea
 
 log = structlog.get_logger("esnode.acting")
 
-T = TypeVar("T")
 
 STATE_FILE = "memory.json"
 POLL_SECONDS = 0.5
@@ -493,7 +491,7 @@ class ActionExecutor:
         except TimeoutError as timeout:
             raise AuditFailed(f"{self.folder}: cannot write the audit log: {timeout}") from None
 
-    async def _in_thread(self, call: Callable[..., T], *arguments: object) -> T:
+    async def _in_thread[T](self, call: Callable[..., T], *arguments: object) -> T:
         """Run disk I/O serially, shielded from cancellation. Raises TimeoutError if it hangs."""
         with trio.CancelScope(deadline=trio.current_time() + DISK_SECONDS, shield=True):
             return await trio.to_thread.run_sync(

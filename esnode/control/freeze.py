@@ -77,7 +77,7 @@ class FreezeMonitor:
         if has_budget and (governor is None or not self._has_reached(governor)):
             yield Condition.of(ConditionKind.FREEZE_PENDING)
 
-    def _has_reached(self, governor: "PowerGovernor") -> bool:
+    def _has_reached(self, governor: PowerGovernor) -> bool:
         """Whether the fixed limits were reached, and the cap has not been above them since.
 
         The call records the answer, and restarts the wait if the static caps have changed.

@@ -101,6 +101,6 @@ def _read(path: Path) -> Pause:
             by=str(document["by"]),
             at_unix_seconds=float(document["at_unix_seconds"]),
         )
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         reason = text.partition("\n")[0][:200] or f"{path} exists"
         return Pause(reason=reason, by=by, at_unix_seconds=modified_seconds)

@@ -10,11 +10,9 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Generic, TypeVar
 
 from esnode.base.clock import monotonic_seconds
 
-_Answer = TypeVar("_Answer")
 _StartThread = Callable[[Callable[[], None]], None]
 
 # How long `QuickReads` may share one thread before the remaining calls get their own.
@@ -25,23 +23,23 @@ class DeviceCallTimeout(Exception):
     """A device call has not returned; its effect is unknown."""
 
 
-class QuickReads(dict[str, Callable[[], _Answer]]):
+class QuickReads[Answer](dict[str, Callable[[], Answer]]):
     """Frequent calls that usually cost less than a thread, and therefore share one.
 
     Those that have not begun after `_HANDOFF_SECONDS` get their own.
     """
 
 
-class _Call(Generic[_Answer]):
+class _Call[Answer]:
     """A call whose outcome is available once `done` is set."""
 
-    def __init__(self, function: Callable[[], _Answer]) -> None:
+    def __init__(self, function: Callable[[], Answer]) -> None:
         self._function = function
         self.done = threading.Event()
-        self._outcomes: list[_Answer | Exception] = []
+        self._outcomes: list[Answer | Exception] = []
 
     @property
-    def outcome(self) -> _Answer | Exception:
+    def outcome(self) -> Answer | Exception:
         return self._outcomes[0]
 
     def run(self) -> None:
@@ -68,10 +66,12 @@ class DeviceCalls:
         self._lock = threading.Lock()
         self._in_flight: dict[str, threading.Event] = {}
 
-    def run(self, calls: Mapping[str, Callable[[], _Answer]]) -> dict[str, _Answer | Exception]:
+    def run[Answer](
+        self, calls: Mapping[str, Callable[[], Answer]]
+    ) -> dict[str, Answer | Exception]:
         """Run the calls and return each result or exception (`DeviceCallTimeout` if late)."""
         end = monotonic_seconds() + self._deadline_seconds
-        started: dict[str, _Call[_Answer]] = {}
+        started: dict[str, _Call[Answer]] = {}
         with self._lock:
             for name, function in calls.items():
                 earlier = self._in_flight.get(name)
@@ -85,7 +85,7 @@ class DeviceCalls:
             shared.done.wait(_HANDOFF_SECONDS)
         for call in _take(waiting):
             _start(call, self._start_thread)
-        outcomes: dict[str, _Answer | Exception] = {}
+        outcomes: dict[str, Answer | Exception] = {}
         for name in calls:
             if name not in started:
                 outcomes[name] = DeviceCallTimeout(f"{name}: an earlier call has not returned")
@@ -97,19 +97,19 @@ class DeviceCalls:
         return outcomes
 
 
-def _run_in_sequence(waiting: deque[_Call[_Answer]]) -> None:
+def _run_in_sequence[Answer](waiting: deque[_Call[Answer]]) -> None:
     for call in _take(waiting):
         call.run()
 
 
-def _take(waiting: deque[_Call[_Answer]]) -> Iterator[_Call[_Answer]]:
+def _take[Answer](waiting: deque[_Call[Answer]]) -> Iterator[_Call[Answer]]:
     """Remove and yield calls; each goes to exactly one thread."""
     with suppress(IndexError):
         while True:
             yield waiting.popleft()
 
 
-def _start(call: _Call[_Answer], start_thread: _StartThread) -> None:
+def _start[Answer](call: _Call[Answer], start_thread: _StartThread) -> None:
     try:
         start_thread(call.run)
     except RuntimeError:

@@ -30,7 +30,7 @@ def read_errors(folder: Path) -> tuple[PcieErrors, ...]:
             counts = {
                 name: int(count) for name, count in (line.split() for line in text.splitlines())
             }
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         total = [counts.pop(name) for name in list(counts) if name.startswith("TOTAL_ERR")]
         errors.append(
@@ -55,5 +55,5 @@ def _read_word(path: Path) -> str:
     """The first word, as in ``16.0 GT/s PCIe``."""
     try:
         return (path.read_text(encoding="ascii").split() or [""])[0]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""

@@ -97,7 +97,7 @@ class GpuReleaseManager:
             left = math.inf if until is None else float(until) - boottime_seconds()
         except FileNotFoundError:
             return
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             log.warning("gpus_let_go_unreadable", file=str(self._path))
             return
         if is_of_this_boot and left > 0.0:

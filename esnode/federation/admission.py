@@ -18,7 +18,7 @@ APPROVAL_SECONDS = 2.0
 class Membership(Protocol):
     """The agent's current membership state."""
 
-    host: "ClusterHost | None"
+    host: ClusterHost | None
     error_code: str
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import WORK, NodeId
@@ -14,11 +14,8 @@ if TYPE_CHECKING:
     from cluster.gossip.messages import Address
     from cluster.identity.chains import NodeIdentity
 
-Request = TypeVar("Request")
-Reply = TypeVar("Reply")
 
-
-class Call(Generic[Request, Reply]):
+class Call[Request, Reply]:
     """One kind of RPC. `ClusterService.serve` registers its handler."""
 
     def __init__(
@@ -37,8 +34,8 @@ class Call(Generic[Request, Reply]):
 
     async def answer(
         self,
-        handler: "Callable[[NodeIdentity, Request], Reply | Awaitable[Reply]]",
-        peer: "NodeIdentity",
+        handler: Callable[[NodeIdentity, Request], Reply | Awaitable[Reply]],
+        peer: NodeIdentity,
         body: bytes,
     ) -> Iterable[bytes]:
         """Serve a peer's request with a handler. Raises `PeerFault` to refuse it."""
@@ -57,8 +54,8 @@ class Call(Generic[Request, Reply]):
 
     async def ask_at(
         self,
-        send: "Callable[[Address, str, bytes], Awaitable[Sequence[bytes]]]",
-        address: "Address",
+        send: Callable[[Address, str, bytes], Awaitable[Sequence[bytes]]],
+        address: Address,
         request: Request,
     ) -> Reply:
         """Ask whichever member has an address. Raises `StreamFailed` or `Malformed`."""

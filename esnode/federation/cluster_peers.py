@@ -278,7 +278,7 @@ class ClusterPeers:
             )
         return b"".join(answer.parts)
 
-    def _host(self) -> "ClusterHost | None":
+    def _host(self) -> ClusterHost | None:
         """Return the running host; None if there is none, or if the node has withdrawn."""
         host = self._cluster.host
         return None if host is None or host.withdrawn is not None else host
@@ -296,8 +296,8 @@ def _has_expired(cluster: ClusterService, identity: NodeIdentity | None) -> bool
 
 def _peer_node(
     cluster: ClusterService,
-    host: "ClusterHost",
-    member: "Member",
+    host: ClusterHost,
+    member: Member,
     status: MemberState,
     free_gpus: dict[RackId, int],
 ) -> PeerNode:
@@ -318,7 +318,7 @@ def _peer_node(
     )
 
 
-def _why_unsupported(cluster: ClusterService, host: "ClusterHost", member: "Member") -> str:
+def _why_unsupported(cluster: ClusterService, host: ClusterHost, member: Member) -> str:
     if not is_unsupported(cluster.release_of(member.identity.node_id)):
         return ""
     # Another rack gossips only which versions it has, so its oldest one counts for every node.
@@ -327,13 +327,13 @@ def _why_unsupported(cluster: ClusterService, host: "ClusterHost", member: "Memb
     return f"{agent} is older than {OLDEST_SUPPORTED_VERSION}; upgrade that agent"
 
 
-def _free_gpus_by_rack(host: "ClusterHost") -> dict[RackId, int]:
+def _free_gpus_by_rack(host: ClusterHost) -> dict[RackId, int]:
     """Return free GPUs per rack from rack summaries, omitting unknown counts."""
     counts = {rack: _free_gpus(state) for rack, state in _rack_summaries(host).items()}
     return {rack: count for rack, count in counts.items() if count is not None}
 
 
-def _rack_summaries(host: "ClusterHost") -> dict[RackId, RackState]:
+def _rack_summaries(host: ClusterHost) -> dict[RackId, RackState]:
     summaries = {}
     for rack, view in host.peer.gossip.queries.racks(host.now).items():
         with suppress(Malformed):

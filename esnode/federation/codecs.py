@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -11,13 +10,11 @@ from cluster.base.errors import Malformed
 from cluster.base.rows import OneOf, Row
 from cluster.transport.stream_frames import BODY_BYTES_MAX
 
-T = TypeVar("T")
-
 _DECODE_ERRORS = (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError)
 _ERROR_CHARACTERS_MAX = 200
 
 
-class Codec(Generic[T]):
+class Codec[T]:
     """Encodes and decodes one type of message."""
 
     def __init__(self, encode: Callable[[T], bytes], decode: Callable[[bytes], T]) -> None:
@@ -49,12 +46,12 @@ class _Frames(Codec[Iterable[bytes]]):
         return frames
 
 
-def as_json(kind: type[T]) -> Codec[T]:
+def as_json[T](kind: type[T]) -> Codec[T]:
     """JSON, checked against a type. Unknown keys are ignored, and missing ones have defaults."""
     return Codec(msgspec.json.encode, partial(msgspec.json.decode, type=kind))
 
 
-def as_row(row: Row[T] | OneOf[T]) -> Codec[T]:
+def as_row[T](row: Row[T] | OneOf[T]) -> Codec[T]:
     """A positional document."""
     return Codec(
         lambda message: encode_document(row.write(message)),
@@ -75,7 +72,7 @@ def as_constant(data: bytes) -> Codec[None]:
     return Codec(lambda _: data, lambda _: None)
 
 
-def or_empty(codec: Codec[T]) -> Codec[T | None]:
+def or_empty[T](codec: Codec[T]) -> Codec[T | None]:
     """A message that may be None, which is sent as no bytes."""
     return Codec(
         lambda message: b"" if message is None else codec.encode(message),

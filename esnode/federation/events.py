@@ -83,7 +83,7 @@ class ClusterEvents:
 
     def record_effect(
         self,
-        effect: "Effect",
+        effect: Effect,
         name_of: Callable[[NodeId], str],
         operator_of: OperatorNameLookup | None = None,
     ) -> ClusterEvent | None:

@@ -1,14 +1,11 @@
 """Sends one read-only request to many peers, with deadlines."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TypeVar
 
 import trio
 
 from cluster.base.ids import NodeId
 from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
-
-T = TypeVar("T")
 
 NODE_SECONDS = 4.0
 ALL_SECONDS = 15.0
@@ -20,7 +17,7 @@ TIMED_OUT = "timed out"
 """The failure's code for a live member that has not answered in time."""
 
 
-async def ask_peers(
+async def ask_peers[T](
     peers: Sequence[PeerNode],
     ask: Callable[[NodeId], Awaitable[T]],
     *,
@@ -57,7 +54,7 @@ async def ask_peers(
     return results
 
 
-def replies_and_errors(
+def replies_and_errors[T](
     cluster: PeerAccess,
     peers: Sequence[PeerNode],
     results: Mapping[NodeId, T | PeerRequestFailed],

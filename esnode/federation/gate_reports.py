@@ -82,7 +82,7 @@ class GateReporter:
             self._power.rack_state.record_gate(caller.node_id, caller.name, printable(reason))
 
 
-async def _send(client: "StreamClient", address: Address, reason: str) -> None:
+async def _send(client: StreamClient, address: Address, reason: str) -> None:
     async def send(address: Address, kind: str, body: bytes) -> tuple[bytes, ...]:
         return (await client.ask(address, kind, body)).parts
 
@@ -90,7 +90,7 @@ async def _send(client: "StreamClient", address: Address, reason: str) -> None:
         await POWER_GATE.ask_at(send, address, reason)
 
 
-def _load_rack(state_folder: Path, bind_host: str) -> "tuple[StreamClient, list[Address]] | None":
+def _load_rack(state_folder: Path, bind_host: str) -> tuple[StreamClient, list[Address]] | None:
     """Return a client and the rack peers' addresses, or None if they are unreadable. Blocks."""
     from cluster.node.factory import chain_of, make_roster
     from cluster.node.state_store import ClusterStateStore
@@ -103,7 +103,7 @@ def _load_rack(state_folder: Path, bind_host: str) -> "tuple[StreamClient, list[
         roster = make_roster(keys, records)
         chain = chain_of(keys)
         context = tls.client_context(folder, keys.authority)
-    except (CredentialsError, StorageError, PeerFault, OSError):
+    except CredentialsError, StorageError, PeerFault, OSError:
         return None
 
     def introduce(address: Address) -> Hello:

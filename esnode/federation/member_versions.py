@@ -60,7 +60,7 @@ class MemberVersions:
         """When that result was computed, by the host's clock."""
         self._recent_member_count = 0
 
-    async def run(self, host: "Callable[[], ClusterHost | None]") -> None:
+    async def run(self, host: Callable[[], ClusterHost | None]) -> None:
         """Follow the members and persist their versions, until cancelled."""
         self._releases = await self._file.load() | self._releases
         while True:
@@ -74,7 +74,7 @@ class MemberVersions:
         """Return a member's release as of the last poll."""
         return self._releases.get(node_id.hex())
 
-    def recent(self, host: "ClusterHost") -> list[MemberVersion]:
+    def recent(self, host: ClusterHost) -> list[MemberVersion]:
         """Like `update`, but a burst of records in a large cluster shares one pass."""
         count = len(host.peer.roster.member_ids)
         if count < _REUSED_FROM_MEMBERS:
@@ -86,7 +86,7 @@ class MemberVersions:
             self._recent_member_count = count
         return self._recent
 
-    def update(self, host: "ClusterHost") -> list[MemberVersion]:
+    def update(self, host: ClusterHost) -> list[MemberVersion]:
         """Return every other member, including those not seen since the agent started."""
         view = host.view().gossip
         identities = host.peer.roster.identities()
@@ -107,7 +107,7 @@ class MemberVersions:
         ]
 
 
-def _from_summaries(view: "GossipView", previous: Mapping[str, Release]) -> dict[str, Release]:
+def _from_summaries(view: GossipView, previous: Mapping[str, Release]) -> dict[str, Release]:
     """Return the releases that the racks' summaries imply for their live nodes, by node id.
 
     A rack's summary only counts versions, so a node gets the oldest one in its rack, or none.

@@ -61,7 +61,7 @@ class RackReader:
         self._request_limiter = trio.CapacityLimiter(2 * CONCURRENT_REQUESTS_MAX)
 
     async def read(
-        self, host: "ClusterHost", racks: "Mapping[RackId, Sequence[MemberView]]"
+        self, host: ClusterHost, racks: Mapping[RackId, Sequence[MemberView]]
     ) -> dict[NodeId, ReportedNodeState]:
         """Ask the racks in order. Ages count to the start, so a long read makes nothing stale."""
         started_seconds = host.now
@@ -93,7 +93,7 @@ class RackReader:
             await ask_all(unanswered[:CONCURRENT_REQUESTS_MAX], math.inf)
         return states
 
-    async def _ask(self, host: "ClusterHost", rack: _Rack, members: "Sequence[MemberView]") -> None:
+    async def _ask(self, host: ClusterHost, rack: _Rack, members: Sequence[MemberView]) -> None:
         """Ask live members of a rack, the most reliable first, until one answers."""
         preference = (MemberState.ALIVE, MemberState.DEGRADED)
         candidates = [
@@ -122,7 +122,7 @@ class RackReader:
 
 
 def _states(
-    rack: _Rack, members: "Sequence[MemberView]", now: float
+    rack: _Rack, members: Sequence[MemberView], now: float
 ) -> Iterator[tuple[NodeId, ReportedNodeState]]:
     """Yield the gossiped states, then the reported ones, which replace them."""
     for member in members:
@@ -150,7 +150,7 @@ def _states(
 
 
 async def request_reports(
-    host: "ClusterHost", member: "MemberView", call: Call[None, Iterable[bytes]], members_count: int
+    host: ClusterHost, member: MemberView, call: Call[None, Iterable[bytes]], members_count: int
 ) -> tuple[NodeReport, ...] | None:
     """Return a member's valid reports; None if the request fails."""
     if member.address is None:

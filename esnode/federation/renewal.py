@@ -59,7 +59,7 @@ class RenewableMembership(Membership, Protocol):
         """Restart membership with the identity on disk."""
         ...
 
-    def running(self) -> "ClusterHost":
+    def running(self) -> ClusterHost:
         """Return the running host; raise if there is none."""
         ...
 
@@ -269,7 +269,7 @@ class CertificateRenewer:
             "this node keeps its previous certificate"
         )
 
-    def _candidate_issuers(self, host: "ClusterHost") -> list[tuple[str, Address]]:
+    def _candidate_issuers(self, host: ClusterHost) -> list[tuple[str, Address]]:
         """Return the names and addresses of live members in random order, rack peers first."""
         members = [
             member for member in host.view().gossip.members if member.is_live and member.address
@@ -281,7 +281,7 @@ class CertificateRenewer:
         ]
 
 
-def _check_issuer(issuer: IssuerKeys, host: "ClusterHost", now_unix_seconds: float) -> None:
+def _check_issuer(issuer: IssuerKeys, host: ClusterHost, now_unix_seconds: float) -> None:
     if issuer.rights.serial in host.peer.roster.log.revocations.serials:
         raise PeerFault("the issuer certificate was revoked")
     if issuer.rights.window.end_unix_seconds <= now_unix_seconds:

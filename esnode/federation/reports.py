@@ -37,7 +37,7 @@ VIEW_REPORTS = Call("view", NOTHING, FRAMES)
 
 
 def own_summary(
-    host: "ClusterHost",
+    host: ClusterHost,
     own_state: NodeState,
     power: RackBudgetSummary,
     domains: Iterable[DomainStatus] | None = None,
@@ -61,7 +61,7 @@ def own_summary(
     return summary if domains is None else replace(summary, all_clear=all_clear_of(nodes, domains))
 
 
-def rack_reports(host: "ClusterHost", own_state: NodeState | None) -> Iterable[bytes]:
+def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[bytes]:
     """Encode reports for this node, then for its rack peers."""
     status = host.local_status()
     own = NodeReport(
@@ -75,7 +75,7 @@ def rack_reports(host: "ClusterHost", own_state: NodeState | None) -> Iterable[b
     return [encode_report(own), *(_report(peer) for peer in host.rack_peers())]
 
 
-def view_reports(host: "ClusterHost") -> Iterable[bytes]:
+def view_reports(host: ClusterHost) -> Iterable[bytes]:
     """Encode this node's view of every member's status."""
     gossip = host.view().gossip
     own = NodeReport(node_id=gossip.node_id, status="alive", view_digest=gossip.digest)
@@ -91,7 +91,7 @@ def view_reports(host: "ClusterHost") -> Iterable[bytes]:
     return [encode_report(own), *(encode_report(report) for report in others)]
 
 
-def _report(member: "MemberView") -> bytes:
+def _report(member: MemberView) -> bytes:
     return encode_report(
         NodeReport(
             node_id=member.node_id,
@@ -104,7 +104,7 @@ def _report(member: "MemberView") -> bytes:
     )
 
 
-def membership_conditions(host: "ClusterHost | None") -> Iterator[Condition]:
+def membership_conditions(host: ClusterHost | None) -> Iterator[Condition]:
     """Yield the faults that only this node can see."""
     if host is None:
         return
@@ -116,7 +116,7 @@ def membership_conditions(host: "ClusterHost | None") -> Iterator[Condition]:
         yield Condition.of(ConditionKind.CLUSTER_FAULT, line, "not-admitted")
 
 
-def admission_line(host: "ClusterHost") -> str | None:
+def admission_line(host: ClusterHost) -> str | None:
     """Return a warning if this node is alone and no member has admitted it."""
     if host.is_accepted or host.view().gossip.members:
         return None
@@ -129,7 +129,7 @@ def admission_line(host: "ClusterHost") -> str | None:
     return f"no member has admitted this node yet: {cause}"
 
 
-def address_line(host: "ClusterHost", bind_host: str = "") -> str | None:
+def address_line(host: ClusterHost, bind_host: str = "") -> str | None:
     """Return a warning if peers cannot use the advertised address, or observe another one."""
     if host.address_error is not None:
         return host.address_error

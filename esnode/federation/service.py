@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import structlog
 import trio
@@ -69,8 +69,6 @@ if TYPE_CHECKING:
     from cluster.membership.peer import Effect
     from cluster.node.host import ClusterHost, MemberRpcHandler
 
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
 log = structlog.get_logger("esnode.cluster")
 
 UNAVAILABLE = "cluster-unavailable"
@@ -246,7 +244,7 @@ class ClusterService:
 
     def _make_host(
         self, keys: NodeKeys, sockets: tuple[socket.socket, socket.socket]
-    ) -> "ClusterHost":
+    ) -> ClusterHost:
         from cluster.node.host import ClusterHost, HostSettings
 
         _, warnings = check_seeds(self._config.cluster_seeds)
@@ -268,7 +266,7 @@ class ClusterService:
             rpc_handlers=self._rpc_handlers,
         )
 
-    def _on_host_started(self, host: "ClusterHost") -> None:
+    def _on_host_started(self, host: ClusterHost) -> None:
         self.host = host
         if self._power is not None:
             self._power.attach_host(host)
@@ -284,7 +282,7 @@ class ClusterService:
         )
         self.events.begin(identity.name, f"started at {host.address}")
 
-    def _on_host_stopped(self, host: "ClusterHost") -> None:
+    def _on_host_stopped(self, host: ClusterHost) -> None:
         if host.withdrawn is not None:
             line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
             self.set_error(line, code="withdrawn", is_error=True)
@@ -306,7 +304,7 @@ class ClusterService:
         self.error = line
         self.error_code = code
 
-    def _handle_effect(self, effect: "Effect") -> None:
+    def _handle_effect(self, effect: Effect) -> None:
         if self._power is not None:
             self._power.handle_effect(effect)
         if isinstance(effect, Rejected):
@@ -352,10 +350,10 @@ class ClusterService:
                 self._names.setdefault(released_id, name)
         return self._names.get(node_id, node_id.short)
 
-    def serve(
+    def serve[Request, Reply](
         self,
-        call: Call[_Request, _Reply],
-        handler: Callable[[NodeIdentity, _Request], _Reply | Awaitable[_Reply]],
+        call: Call[Request, Reply],
+        handler: Callable[[NodeIdentity, Request], Reply | Awaitable[Reply]],
     ) -> None:
         """Register the handler of a peer RPC, before `run`."""
         self._rpc_handlers[call.kind] = guarded(partial(call.answer, handler))
@@ -393,7 +391,7 @@ class ClusterService:
             state = replace(state, flags=(ConditionKind.AGENT_STOPPED.value, *state.flags))
         host.publish(encode_node_state(state), summary)
 
-    def _rack_summary(self, host: "ClusterHost", state: NodeState) -> bytes | None:
+    def _rack_summary(self, host: ClusterHost, state: NodeState) -> bytes | None:
         """Return the encoded summary of this rack, or None if it is not yet its turn."""
         racks_count = host.peer.gossip.queries.members.racks_count
         domains = None
@@ -440,13 +438,13 @@ class ClusterService:
         """
         return view_reports(self._host_for_rpc())
 
-    def _host_for_rpc(self) -> "ClusterHost":
+    def _host_for_rpc(self) -> ClusterHost:
         try:
             return self.running()
         except NotInCluster as error:
             raise PeerFault(str(error)) from None  # other errors would stop the stream server
 
-    def running(self) -> "ClusterHost":
+    def running(self) -> ClusterHost:
         """Return the running host, or raise `NotInCluster`."""
         if self.host is not None and self.host.withdrawn is not None:
             self._on_host_stopped(self.host)  # the node has just been removed
@@ -555,7 +553,7 @@ class ClusterService:
             lifecycle.archive_identity(self._folder, now_unix_seconds=int(unix_seconds()))
 
 
-def guarded(answer: "MemberRpcHandler") -> "MemberRpcHandler":
+def guarded(answer: MemberRpcHandler) -> MemberRpcHandler:
     """Wrap an RPC handler so that any error reaches the caller as a one-line `PeerFault`."""
 
     async def answer_safely(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:

@@ -74,7 +74,7 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
     )
 
 
-def _is_stopped(member: "MemberView") -> bool:
+def _is_stopped(member: MemberView) -> bool:
     state = state_of(member) if member.status is MemberState.FAILED else None
     return state is not None and ConditionKind.AGENT_STOPPED in state.flags
 
@@ -85,7 +85,7 @@ def _members(counts: Counter[str]) -> tuple[Sample, ...]:
     return tuple(((state,), counts[state]) for state in states)
 
 
-def state_ages(members: "Iterable[MemberView]") -> tuple[Sample, ...]:
+def state_ages(members: Iterable[MemberView]) -> tuple[Sample, ...]:
     """Return the age of each name's freshest gossiped state."""
     ages: dict[str, float | None] = {}
     for member in members:
@@ -96,7 +96,7 @@ def state_ages(members: "Iterable[MemberView]") -> tuple[Sample, ...]:
     return tuple(((name,), age) for name, age in ages.items())
 
 
-def _by_direction(host: "ClusterHost", counter_name: str) -> tuple[Sample, ...]:
+def _by_direction(host: ClusterHost, counter_name: str) -> tuple[Sample, ...]:
     received = host.datagrams.received
     sent = host.datagrams.sent
     return (

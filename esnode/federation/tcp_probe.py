@@ -30,7 +30,7 @@ class TcpProbe:
         self._silent_seconds: dict[NodeId, float] = {}
         """When each failed member last left a probe unanswered."""
 
-    async def annotate(self, host: "ClusterHost", snapshot: ClusterSnapshot) -> ClusterSnapshot:
+    async def annotate(self, host: ClusterHost, snapshot: ClusterSnapshot) -> ClusterSnapshot:
         """Probe the failed members, except those that did not answer a moment ago."""
         failed = {
             member.node_id: member.address

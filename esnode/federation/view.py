@@ -242,7 +242,7 @@ class ClusterView:
         wiring = partial(signed_wiring, roster.log)
         return await in_turns(_with_power(snapshot, configs, racks_of, reports, limits, wiring))
 
-    def _snapshot(self, host: "ClusterHost") -> ClusterSnapshot:
+    def _snapshot(self, host: ClusterHost) -> ClusterSnapshot:
         """Return the members and the local faults."""
         from esnode.power.budgets.cuts import budgets_before_cuts
 
@@ -285,8 +285,8 @@ class ClusterView:
 
     def _reports(
         self,
-        host: "ClusterHost",
-        racks: "Mapping[RackId, Sequence[MemberView]]",
+        host: ClusterHost,
+        racks: Mapping[RackId, Sequence[MemberView]],
         states: Mapping[NodeId, ReportedNodeState],
     ) -> _Reports:
         """The latest state of every node that has reported one, by rack."""
@@ -324,7 +324,7 @@ class ClusterView:
                     views.append(RemoteView(node_id=member.node_id, name=member.name))
             return sorted(views, key=lambda view: (view.name, view.node_id))
 
-    async def _ask_members(self, host: "ClusterHost") -> None:
+    async def _ask_members(self, host: ClusterHost) -> None:
         """Refresh stale views, oldest first, until the deadline."""
         gossip = host.view().gossip
         statuses = {member.node_id: str(member.status) for member in gossip.members}
@@ -338,11 +338,11 @@ class ClusterView:
             if cached.asked_seconds > oldest
         }
 
-        def asked_seconds(member: "MemberView") -> float:
+        def asked_seconds(member: MemberView) -> float:
             cached = self._views.get(member.node_id)
             return -math.inf if cached is None else cached.asked_seconds
 
-        async def ask_one(member: "MemberView") -> None:
+        async def ask_one(member: MemberView) -> None:
             reports = None
             with trio.move_on_after(VIEW_SECONDS):
                 reports = await request_reports(host, member, VIEW_REPORTS, len(statuses))
@@ -376,14 +376,14 @@ class ClusterView:
                     nursery.start_soon(ask_in_turn)
 
 
-def _by_rack(members: "Sequence[MemberView]") -> "dict[RackId, list[MemberView]]":
+def _by_rack(members: Sequence[MemberView]) -> dict[RackId, list[MemberView]]:
     racks: dict[RackId, list[MemberView]] = {}
     for member in members:
         racks.setdefault(member.rack, []).append(member)
     return racks
 
 
-def _named_racks(members: "Sequence[MemberView]", names: Collection[str]) -> set[RackId]:
+def _named_racks(members: Sequence[MemberView], names: Collection[str]) -> set[RackId]:
     """Return the racks that are named directly, or by the start of a member's name or ID."""
     prefixes = tuple(filter(None, names))
     return {
@@ -395,7 +395,7 @@ def _named_racks(members: "Sequence[MemberView]", names: Collection[str]) -> set
     }
 
 
-def _racks_of(host: "ClusterHost", config: DomainConfig) -> set[RackId]:
+def _racks_of(host: ClusterHost, config: DomainConfig) -> set[RackId]:
     """Return the racks whose reports describe a domain."""
     if is_rack_domain(config.domain_id):
         return {RackId(domain_argument(config.domain_id))}
@@ -478,7 +478,7 @@ def _with_power(
 
 
 def _decode_summary(
-    item: "tuple[RackId, RackView]",
+    item: tuple[RackId, RackView],
 ) -> tuple[RackId, tuple[NodeId, RackState, float]] | None:
     rack, view = item
     try:
@@ -487,7 +487,7 @@ def _decode_summary(
         return None
 
 
-def _stream_failure(host: "ClusterHost") -> str | None:
+def _stream_failure(host: ClusterHost) -> str | None:
     """Return the last sync's error, unless the node is a cluster's only remaining member."""
     if host.last_failure is None:
         return None

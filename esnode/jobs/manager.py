@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import structlog
 import trio
@@ -83,9 +83,6 @@ _SHUTDOWN_SECONDS = 120.0
 _CONFIRM_SECONDS = 3.0
 """The wait for the ends of exited jobs to be persisted; otherwise the next agent does that."""
 _SHUTDOWN_POLL_SECONDS = 0.1
-
-
-T = TypeVar("T")
 
 
 class WorkloadManager:
@@ -301,7 +298,7 @@ class WorkloadManager:
         for line in await self._retry(partial(self.deps.adapter.sweep, owned)):
             log.warning("jobs_note", detail=line)
 
-    async def _retry(self, call: Callable[[], T]) -> T:
+    async def _retry[T](self, call: Callable[[], T]) -> T:
         """Retry a blocking startup step until it succeeds; no job starts meanwhile."""
         while True:
             try:
@@ -812,7 +809,7 @@ class WorkloadManager:
         self.deps.scheduler.freed(gpus, self.deps.unix_clock())
         self.others.left(gpus)
 
-    async def _run_attempt(self, runner: "JobRunner", allocation: JobAllocation | None) -> None:
+    async def _run_attempt(self, runner: JobRunner, allocation: JobAllocation | None) -> None:
         await runner.run(allocation)
         job = runner.job
         if self.runners.get(job.id) is runner:

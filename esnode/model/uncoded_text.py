@@ -61,7 +61,7 @@ def rejects_field(code: str, message: str, path: str) -> bool:
     return code == "bad-spec" and ("unknown field" in message or f"{path}:" in message)
 
 
-def event_code(event: "ClusterEvent") -> str:
+def event_code(event: ClusterEvent) -> str:
     """Return the code of a timeline event."""
     if code := event.get("code"):
         return str(code)
@@ -93,7 +93,7 @@ def job_step(event: Mapping[str, Any]) -> str:
     return step
 
 
-def cause_code(cause: "IncidentCause") -> str | None:
+def cause_code(cause: IncidentCause) -> str | None:
     """Return the code of a slowdown's cause, if it has one."""
     return cause.get("code") or _decode_cause(str(cause.get("evidence", "")))
 
@@ -107,7 +107,7 @@ def is_intended_capping(evidence: str) -> bool:
     return _decode_cause(evidence) in INTENDED_LIMITS
 
 
-def migration_cause(migration: "MigrationRow") -> str:
+def migration_cause(migration: MigrationRow) -> str:
     """Return why a migration began. The journal keeps only the reason, which starts with that."""
     cause = str(migration.get("cause", "resumed"))
     return str(migration["reason"]).partition(":")[0] if cause == "resumed" else cause

@@ -113,6 +113,6 @@ def why_gate_closed(file: Path, *, boot_id: str) -> str | None:
         return f"the power gate is closed: {document['reason']}"
     except FileNotFoundError:
         return None
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         # Fail closed: the damaged file may be that of a node with a budget.
         return f"{file} cannot be read"

@@ -113,11 +113,11 @@ class Hardware:
         return self._make(memory)
 
     @cached_property
-    def _simulated_meter(self) -> "SimulatedGpus":
+    def _simulated_meter(self) -> SimulatedGpus:
         """Outlives a restart of the collectors, because an averaging meter has a history."""
         return self.simulated()
 
-    def simulated(self) -> "SimulatedGpus":
+    def simulated(self) -> SimulatedGpus:
         """Return the simulated machine, regardless of whether GPU access is enabled."""
         from esnode.drivers.simulated.driver import SimulatedGpus
         from esnode.drivers.simulated.sensors import parse_sensors

@@ -90,14 +90,14 @@ class Cabling:
         rack, _, _ = breaker.device.partition(".")
         return OVERLOAD_RATIO if self.second_feeds.get(rack) == "b" and rack not in restored else 1
 
-    def has_same_cords(self, other: "Cabling") -> bool:
+    def has_same_cords(self, other: Cabling) -> bool:
         """Whether every load is on the same circuits in both."""
         mine, theirs = (
             (one.style, one.variant, one.busway, one.nodes.keys()) for one in (self, other)
         )
         return mine == theirs
 
-    def sized(self, watts: Mapping[str, float], weakest: str) -> "Cabling":
+    def sized(self, watts: Mapping[str, float], weakest: str) -> Cabling:
         """Choose breakers of which the weakest kind carries just these draws, by RACK/NAME."""
         # esnode keeps each pair of lines within a third of a delta breaker, like a line of a wye.
         wye = replace(self, style=replace(self.style, is_delta=False)).worst_case()
@@ -122,7 +122,7 @@ class Cabling:
             busway_amperes=inf if self.busway == "none" else amperes("busway"),
         )
 
-    def with_stronger_breakers(self, other: "Cabling") -> "Cabling":
+    def with_stronger_breakers(self, other: Cabling) -> Cabling:
         """Return the looser of both bounds for each breaker."""
         return replace(
             self,

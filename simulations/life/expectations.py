@@ -3,11 +3,8 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from math import inf
-from typing import TypeVar
 
 from simulations.life.circuits import Circuits
-
-_Signed = TypeVar("_Signed", "Budget", "StaticCap")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,6 +136,6 @@ class Expectations:
         return self.informed_seconds.get(name, -inf)
 
 
-def _since(history: list[_Signed], seconds: float) -> list[_Signed]:
+def _since[Signed: (Budget, StaticCap)](history: list[Signed], seconds: float) -> list[Signed]:
     start = max(index for index, entry in enumerate(history) if entry.signed_seconds <= seconds)
     return history[start:]

@@ -7,12 +7,9 @@ thread and no race.
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import trio
 import trio.testing
-
-_Result = TypeVar("_Result")
 
 
 class Loop:
@@ -51,9 +48,9 @@ class Loop:
         """Start a background task. Its exception leaves through the current `call`."""
         self._nurseries[0].start_soon(task)
 
-    def call(self, function: Callable[[], Awaitable[_Result]]) -> _Result:
+    def call[Result](self, function: Callable[[], Awaitable[Result]]) -> Result:
         """Run all tasks until this function returns."""
-        results: list[_Result] = []
+        results: list[Result] = []
 
         async def run() -> None:
             results.append(await function())

@@ -34,7 +34,7 @@ class MixedJob:
     """A job as its user has ordered it, and the processes that it has had."""
 
     request: Request
-    predecessor: "MixedJob | None" = None
+    predecessor: MixedJob | None = None
     """None once that job has released this one."""
     needs_success: bool = False
     retries: int = 0

@@ -60,7 +60,7 @@ class Socket:
         if self._network.sockets.get(self._host) is self:
             del self._network.sockets[self._host]
 
-    def _peer(self, host: str) -> "Socket | None":
+    def _peer(self, host: str) -> Socket | None:
         network = self._network
         is_open = network.sockets.get(self._host) is self
         return network.sockets.get(host) if is_open and network.connects(self._host, host) else None

@@ -10,7 +10,6 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
-from typing import TypeVar
 
 from cluster.base import system
 from esnode.drivers.simulated.machine import CoolingSet
@@ -22,7 +21,6 @@ from simulations.life.hardware import CHECKPOINT_FOLDER, MODEL
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.server import Server
 
-_Function = TypeVar("_Function", bound=Callable[..., None])
 NODES = ("n1", "n2", "n3", SPARE)
 JOBS = ("a", "b", "c", "d", "once", "timed")
 _REPORTED_JOBS = ("d", "once")
@@ -60,12 +58,12 @@ class Operation:
 OPERATIONS: dict[str, Operation] = {}
 
 
-def operation(
+def operation[Function: Callable[..., None]](
     feature: str, weight: float = 1, **choices: Sequence[object]
-) -> Callable[[_Function], _Function]:
+) -> Callable[[Function], Function]:
     """Register an operation under its function's name. Every seed uses the feature `base`."""
 
-    def register(run: _Function) -> _Function:
+    def register(run: Function) -> Function:
         name = run.__name__.replace("_", "-")
         OPERATIONS[name] = Operation(run=run, feature=feature, weight=weight, choices=choices)
         return run

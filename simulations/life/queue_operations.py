@@ -136,7 +136,7 @@ def _shares_one_queue(life: Cluster) -> bool:
     )
 
 
-def _disturb(life: Cluster, queue: "_CentralQueue", server: Server, fault: str) -> None:
+def _disturb(life: Cluster, queue: _CentralQueue, server: Server, fault: str) -> None:
     """A fault may cost order while it lasts, but not afterwards."""
     if fault == "agent-kill":
         operations.restart(life, server.name, "kill")

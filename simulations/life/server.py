@@ -46,14 +46,14 @@ _SETTINGS = {f"enable_{name}": "false" for name in _SWITCHED_OFF} | {
     "alert_webhook_url": "http://chat.invalid/hook",  # the sandbox answers it in memory
 }
 
-CURRENT: ContextVar["Agent"] = ContextVar("agent")
+CURRENT: ContextVar[Agent] = ContextVar("agent")
 """The agent process that a task belongs to."""
 
 
 class Agent(Node):
     """The real agent, without signals."""
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Server) -> None:
         CURRENT.set(self)
         self.server = server
         self.access = HardwareAccess(server.hardware)

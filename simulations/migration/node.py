@@ -316,7 +316,7 @@ class MigrationNode:
             if departure is not None:
                 self._start(departure)
 
-    def copy(self) -> "MigrationNode":
+    def copy(self) -> MigrationNode:
         """Return an independently mutable copy."""
         other = copy.copy(self)
         other.job_table = copy.copy(self.job_table)

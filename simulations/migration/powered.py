@@ -30,7 +30,7 @@ STEP_CRASH_RATIO = 0.002
 class _Rack(Site):
     """A rack in which a crash between ledger steps also interrupts migrations."""
 
-    hall: "PoweredMigrationChaos"
+    hall: PoweredMigrationChaos
 
     def _crash_between_steps(self, node: PowerNode) -> None:
         if self.hall.is_storming:

@@ -131,7 +131,7 @@ class RecoveryNode(MigrationNode):
         """Return whether the job was reclaimed for this node, which has yet to take it."""
         return bool(self._records(job))
 
-    def ask(self, job: JobId, peer: "RecoveryNode") -> None:
+    def ask(self, job: JobId, peer: RecoveryNode) -> None:
         """Fetch a peer's record of a job."""
         self.confirmations = {**self.confirmations, (job, peer.id): peer.record(job)}
 

@@ -180,25 +180,25 @@ class Site:
             for number, bank in enumerate(feed.banks, start=1):
                 yield bank_breaker(feed.name, number), bank.rating_amperes
 
-    def with_load(self, load: Load) -> "Site":
+    def with_load(self, load: Load) -> Site:
         """Add a load, or replace the load that has its name."""
         loads = {known.name: known for known in (*self.loads, load)}
         return replace(self, loads=tuple(loads.values()))
 
-    def with_failed_supply(self, name: str, supply: int, *, is_failed: bool = True) -> "Site":
+    def with_failed_supply(self, name: str, supply: int, *, is_failed: bool = True) -> Site:
         """Fail or repair one power supply of a load."""
         load = self.load(name)
         failed = load.failed_supplies | {supply} if is_failed else load.failed_supplies - {supply}
         return self.with_load(replace(load, failed_supplies=failed))
 
-    def with_moved_cord(self, name: str, supply: int, cord: Cord) -> "Site":
+    def with_moved_cord(self, name: str, supply: int, cord: Cord) -> Site:
         """Plug one power supply of a load into another outlet."""
         load = self.load(name)
         cords = list(load.cords)
         cords[supply] = cord
         return self.with_load(replace(load, cords=tuple(cords)))
 
-    def with_failed_feed(self, name: str, *, is_failed: bool = True) -> "Site":
+    def with_failed_feed(self, name: str, *, is_failed: bool = True) -> Site:
         """Switch a feed off, or on again."""
         changed = replace(self.feed(name), is_failed=is_failed)
         feeds = tuple(changed if feed.name == name else feed for feed in self.feeds)

@@ -6,7 +6,6 @@ Fingerprints omit timestamps and deadlines, because ledger safety does not depen
 import copy
 import hashlib
 from collections import deque
-from typing import TypeVar
 
 from cluster.base.structs import dataclass, replace
 from cluster.power.ledger.account import AppendEntry
@@ -28,7 +27,6 @@ MAXIMUM_WATTS = 1000
 _COUNTS = ("crashes_left", "reboots_left", "refusals_left")
 _COUNT_BITS = 4
 _GIFTS_MAX = 4
-_Thing = TypeVar("_Thing")
 
 
 @dataclass(slots=True)
@@ -178,7 +176,7 @@ def _fork_ledger(ledger: Ledger) -> Ledger:
     return other
 
 
-def _fork_parts(thing: _Thing) -> _Thing:
+def _fork_parts[Thing](thing: Thing) -> Thing:
     """Copy an object and its containers, sharing their immutable elements."""
     other = copy.copy(thing)
     for name, value in vars(other).items():

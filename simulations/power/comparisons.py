@@ -179,7 +179,7 @@ class Meter:
 class Rack:
     """Machines that replay a demand trace under one policy."""
 
-    def __init__(self, trace: Trace, seed: int, rule: "type[AllocationPolicy]") -> None:
+    def __init__(self, trace: Trace, seed: int, rule: type[AllocationPolicy]) -> None:
         self.trace = trace
         self.world = World(seed)
         self.chance = self.world.chance("contrast")

@@ -8,7 +8,6 @@ import types
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Generator, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 from cluster.power.actuator import Actuator
 from cluster.power.effects import SetCap
@@ -39,8 +38,6 @@ from simulations.power.machine import CALL_SECONDS, FAILURE_RATIO
 from simulations.power.node import SETTLE_SECONDS, PowerNode
 from simulations.power.operator import FLOOR_WATTS
 
-T = TypeVar("T")
-
 CHANGE_SECONDS = 4.0
 """Mean time between changes of a GPU's load, BMC limit or claims."""
 LIMITED_RATIO = 0.15
@@ -49,13 +46,13 @@ REPLY_SECONDS_MAX = 0.002
 
 
 @types.coroutine
-def virtual_sleep(seconds: float) -> Generator[float, None, None]:
+def virtual_sleep(seconds: float) -> Generator[float]:
     """Suspend a task that a `CappingNode` runs."""
     yield seconds
 
 
 class _InlineCalls(DeviceCalls):
-    def run(self, calls: Mapping[str, Callable[[], T]]) -> dict[str, T | Exception]:
+    def run[T](self, calls: Mapping[str, Callable[[], T]]) -> dict[str, T | Exception]:
         results: dict[str, T | Exception] = {}
         for name, call in calls.items():
             try:

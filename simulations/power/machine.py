@@ -20,7 +20,7 @@ class Machine:
     """One machine. Work draws power only while the gate is open."""
 
     def __init__(
-        self, world: World, chance: random.Random, *, on_change: Callable[["Machine"], None]
+        self, world: World, chance: random.Random, *, on_change: Callable[[Machine], None]
     ) -> None:
         self._world = world
         self._chance = chance

@@ -63,7 +63,7 @@ class RowGossip:
     rows: tuple[tuple[PowerDomainId, AccountReport], ...]
     records_count: int
     limits: tuple[RackLimit, ...] = ()
-    caps: tuple["_CapReport", ...] = ()
+    caps: tuple[_CapReport, ...] = ()
 
 
 class _CapReport(NamedTuple):
@@ -113,11 +113,11 @@ class PowerNode:
         machine: Machine,
         desk: SimulatedOperator,
         chance: random.Random,
-        on_disk: Callable[["PowerNode", PowerDomainId, LedgerEntry], None],
+        on_disk: Callable[[PowerNode, PowerDomainId, LedgerEntry], None],
         public_key_of: Callable[[NodeId], bytes | None],
         make: Callable[..., RackPower] = RackPower,
         step_crash_ratio: float = 0.0,
-        crash: Callable[["PowerNode"], None] | None = None,
+        crash: Callable[[PowerNode], None] | None = None,
     ) -> None:
         self.name = name
         self.slot = slot

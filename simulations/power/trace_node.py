@@ -92,7 +92,7 @@ class TraceGpus:
             self._feed_meter()
 
     def _draws_watts(self) -> Iterable[float]:
-        return map(min, self._demand(), self.limits_watts)
+        return map(min, self._demand(), self.limits_watts, strict=False)
 
     def _load(self, index: int) -> tuple[float, bool]:
         """Return a GPU's true draw, and whether it is throttled."""

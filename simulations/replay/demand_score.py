@@ -103,7 +103,9 @@ def highest_minute_watts(
 ) -> float | None:
     """Return the highest true mean draw of any 60 s; None if the trace is shorter."""
     rows = zip(trace.rows, limits, strict=True)
-    return highest_drawn_minute_watts(trace, (sum(map(min, *row)) for row in rows), sensors)
+    return highest_drawn_minute_watts(
+        trace, (sum(map(min, *row, strict=False)) for row in rows), sensors
+    )
 
 
 def highest_drawn_minute_watts(

@@ -83,7 +83,7 @@ class Replica:
     With `decoders`, it computes prompts only, and hands each request to the least busy of them.
     """
 
-    def __init__(self, decoders: Sequence["Replica"] = ()) -> None:
+    def __init__(self, decoders: Sequence[Replica] = ()) -> None:
         self.waiting: deque[Request] = deque()
         self._handed: deque[Request] = deque()
         # A heap of (last iteration, start order, request).
@@ -223,7 +223,7 @@ class Plant:
             draws += (by_limit[limit] for limit in own)
         self.gpu_watts.append(sum(draws))
 
-    def play(self, rows: Iterable[Sequence[float]]) -> "Plant":
+    def play(self, rows: Iterable[Sequence[float]]) -> Plant:
         """Advance one step for each row of limits."""
         for limits in rows:
             self.step(limits)

@@ -96,7 +96,9 @@ def draws_of(trace, limits):
     """Return the rack's draw in watts for each row of the trace, under these GPU limits."""
     gpus = len(trace.columns)
     pairs = zip(trace.rows, limits, strict=False)
-    return [inlet_watts(sum(map(min, wanted, limit)), gpus) for wanted, limit in pairs]
+    return [
+        inlet_watts(sum(map(min, wanted, limit, strict=False)), gpus) for wanted, limit in pairs
+    ]
 
 
 def highest_minute(draws, step_seconds):

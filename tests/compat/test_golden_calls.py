@@ -55,7 +55,7 @@ def is_contained(old, new):
     if isinstance(old, dict):
         return all(key in new and is_contained(old[key], new[key]) for key in old)
     if isinstance(old, list):
-        return len(old) == len(new) and all(map(is_contained, old, new))
+        return len(old) == len(new) and all(map(is_contained, old, new, strict=False))
     return old == new
 
 

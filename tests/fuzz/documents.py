@@ -124,7 +124,7 @@ def tokens(seed: int) -> Step:
         text = mutator.corrupt(printed.encode()).decode("utf-8", "replace")
         try:
             opened = open_invite(parse_token(text))
-        except (Malformed, PeerFault):
+        except Malformed, PeerFault:
             return "refused"
         if opened.seeds != token.seeds or opened.authority.cluster_id != (
             lab.keys.authority.cluster_id

@@ -249,7 +249,7 @@ def test_lost_node_meters_leave_the_draw_and_the_reserves_within_the_budget():
 
     limits = rack.play()
 
-    draws = [sum(map(min, *row)) for row in zip(trace.rows, limits, strict=True)]
+    draws = [sum(map(min, *row, strict=False)) for row in zip(trace.rows, limits, strict=True)]
     strict_watts = demand_score.pool_watts(trace, watts)
     assert draws[340] > 1.1 * strict_watts
     assert sum(draws[450:]) / len(draws[450:]) <= strict_watts

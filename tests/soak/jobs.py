@@ -50,7 +50,7 @@ def break_one(agent: AgentProcess, job: str, fault: str) -> bool:
         if "halt" in fault:
             time.sleep(0.5)
             os.kill(one["pid"], signal.SIGCONT)
-    except (OSError, TypeError, ValueError):
+    except OSError, TypeError, ValueError:
         return False
     return True
 

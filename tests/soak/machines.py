@@ -75,7 +75,7 @@ class SoakRack(PowerRack):
             return request_document(
                 endpoint, "/v1/power", schema="esnode.power/", timeout_seconds=2.0
             )
-        except (AgentRefused, AgentUnreachable):
+        except AgentRefused, AgentUnreachable:
             return None
 
     def log_lines(self, words: str) -> int:

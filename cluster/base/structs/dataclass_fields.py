@@ -1,6 +1,7 @@
 """Lets a struct declare its fields with `dataclasses.field`, and pass for a dataclass."""
 
 import dataclasses
+from annotationlib import Format, get_annotations
 from collections.abc import Mapping
 from typing import Any
 
@@ -54,7 +55,7 @@ class _LazyFields:
     def _compute(self) -> Mapping[str, Any]:
         """Apply the standard decorator to a stand-in class with the same fields."""
         struct = self._struct
-        hints = struct.__annotations__
+        hints = get_annotations(struct, format=Format.FORWARDREF)
         # msgspec lists the defaults of the last fields only, so pair them from the end.
         pairs = zip(
             reversed(struct.__struct_fields__), reversed(struct.__struct_defaults__), strict=False

@@ -47,10 +47,7 @@ def dataclass(
 def base_dataclass(
     *, slots: bool, frozen: bool = False, kw_only: bool = False, eq: bool = True
 ) -> Callable[[type], type]:
-    """Like `dataclass`, for base classes.
-
-    Needs a derived metaclass, which makes instantiation three times slower until Python 3.12.
-    """
+    """Like `dataclass`, for base classes, which need a derived metaclass."""
     options = {"frozen": frozen, "eq": eq, "order": False}
 
     def decorate(cls: type) -> type:

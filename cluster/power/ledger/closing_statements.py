@@ -46,7 +46,7 @@ class _Key(NamedTuple):
     signer: NodeId
 
     @classmethod
-    def of(cls, content: ClosingStatement | Switch) -> "_Key":
+    def of(cls, content: ClosingStatement | Switch) -> _Key:
         return cls(content.epoch, content.rank, content.digest, content.node_id)
 
     def refers_to(self, record: RetireCommand) -> bool:

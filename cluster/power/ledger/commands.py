@@ -63,7 +63,7 @@ class Slot:
     is_static: bool = False
     """Whether the load is charged at its maximum: a switch, a pump or an uncapped node."""
 
-    def filled_by(self, node_id: NodeId) -> "Slot":
+    def filled_by(self, node_id: NodeId) -> Slot:
         """Return a copy assigned to `node_id`."""
         return replace(self, node_id=node_id)
 

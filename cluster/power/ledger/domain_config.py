@@ -371,7 +371,7 @@ def _highest_limit_since(sequence: int, commands: list[_SignedCommand]) -> int:
 
 
 def _read_domain_config(
-    commands: list[_SignedCommand], branches: "_Branches", siblings: set[str]
+    commands: list[_SignedCommand], branches: _Branches, siblings: set[str]
 ) -> DomainConfig | None:
     """Build one domain's configuration from its commands; None if it has no genesis."""
     alarms: list[str] = []
@@ -444,7 +444,7 @@ def _first_layout(genesis: GenesisCommand) -> Layout:
 
 
 def _active_geneses(
-    genesis_hashes: list[bytes], heads: list[bytes], branches: "_Branches"
+    genesis_hashes: list[bytes], heads: list[bytes], branches: _Branches
 ) -> list[bytes]:
     """Return the first genesis of each active branch, in log order; never empty."""
     firsts = dict[bytes, None]()
@@ -580,7 +580,7 @@ class _Budgets:
         genesis_record: SignedRecord,
         genesis: GenesisCommand,
         commands: list[_SignedCommand],
-        branches: "_Branches",
+        branches: _Branches,
         layouts: Mapping[bytes, Layout],
         siblings: Container[str],
     ) -> None:

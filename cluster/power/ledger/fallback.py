@@ -54,7 +54,7 @@ class Fallback(NamedTuple):
         """What the caps may total while the fallback applies."""
         return self.peak_watts or self.watts
 
-    def at_most(self, watts: int) -> "Fallback":
+    def at_most(self, watts: int) -> Fallback:
         """Return the fallback with no bound above these watts."""
         return self._replace(watts=min(self.watts, watts), peak_watts=min(self.peak_watts, watts))
 

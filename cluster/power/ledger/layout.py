@@ -76,7 +76,7 @@ class Layout:
         """The committed slot with this name."""
         return next((slot for slot in self.slots if slot.name == name), None)
 
-    def applying(self, change: ChangePrepared) -> "Layout":
+    def applying(self, change: ChangePrepared) -> Layout:
         """The layout with the values of a change. An existing slot keeps its node and its kind."""
         slots = {slot.name: slot for slot in self.slots if slot.name not in change.removed}
         for slot in change.slots:

@@ -39,7 +39,7 @@ class Portion(NamedTuple):
     parts: int
 
     @staticmethod
-    def of(count: int, total: int) -> "Portion":
+    def of(count: int, total: int) -> Portion:
         """Return `count / total`, rounded up, and at most the whole."""
         return Portion(min(_PARTS, -(-_PARTS * count // total)))
 

@@ -91,7 +91,7 @@ class Endpoints:
     settings: Callable[[], LoadedConfig] | None = None
     policies: PolicyService | None = None
     calibrator: Calibrator | None = None
-    scheduler: "SchedulerService | None" = None
+    scheduler: SchedulerService | None = None
     add_views: Callable[[App], None] = lambda app: None
     """Adds further read-only routes to both endpoints."""
     add_controls: Callable[[App], None] = lambda app: None

@@ -25,7 +25,7 @@ async def follow_feed(
     newer: Callable[[int], Awaitable[Sequence[Mapping[str, object]]]],
     after: int,
     keep_alive_seconds: float,
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the events after an id as server-sent events, until `newer` returns none."""
     yield b"retry: 2000\n\n"
     while True:

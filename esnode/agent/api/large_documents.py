@@ -37,7 +37,7 @@ class SharedDocument:
             pieces = await in_turns(json_pieces(await build()))
             return Response(b"".join((*pieces, b"\n")), media_type="application/json")
 
-        async def body() -> AsyncGenerator[bytes, None]:
+        async def body() -> AsyncGenerator[bytes]:
             with suppress(NotInCluster):  # too late for a status code; an empty body is no JSON
                 for piece in (*await self._pieces(key, build), b"\n"):
                     yield piece

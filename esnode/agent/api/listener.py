@@ -97,7 +97,7 @@ def port_holder(port: int) -> str | None:
 
     try:
         connections = psutil.net_connections(kind="tcp")
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return None
     for connection in connections:
         local = connection.laddr

@@ -223,9 +223,7 @@ def _tick_age(snapshots: SnapshotCache) -> float | None:
     return round(trio.current_time() - snapshots.posted_at_seconds, 3)
 
 
-async def stream(
-    snapshots: SnapshotCache, last_event_id: str | None
-) -> AsyncGenerator[bytes, None]:
+async def stream(snapshots: SnapshotCache, last_event_id: str | None) -> AsyncGenerator[bytes]:
     """Yield the snapshots since `Last-Event-ID`, then new ones, as server-sent events."""
     snapshots.event_clients += 1
     try:

@@ -1,19 +1,15 @@
 """Typed parsing of query parameters."""
 
-from typing import TypeVar
-
 import msgspec
 
 from esnode.agent.api.web import Request
-
-T = TypeVar("T")
 
 
 class BadQuery(Exception):
     """The query parameters are invalid."""
 
 
-def parse_query(request: Request, options: type[T]) -> T:
+def parse_query[T](request: Request, options: type[T]) -> T:
     """Convert the parameters to a struct. Empty parameters take their defaults."""
     given = {name: value for name, value in request.query_params.items() if value}
     try:

@@ -48,5 +48,5 @@ def base64_field(body: Mapping[str, object], name: str) -> bytes:
     """Return a required base64 field, decoded."""
     try:
         return base64.b64decode(required_string(body, name), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise BadRequest(f"{name}: is not base64") from None

@@ -14,7 +14,7 @@ from collections.abc import (
     Sequence,
 )
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
 import quart
@@ -42,8 +42,6 @@ Receive = Callable[[], Awaitable[Scope]]
 Send = Callable[[Scope], Awaitable[None]]
 ASGIApp = Callable[[Scope, Receive, Send], Awaitable[None]]
 Handler = Callable[["Request"], Awaitable["Response"]]
-_Document = TypeVar("_Document")
-Problem = TypeVar("Problem", bound=Exception)
 
 
 class HTTPException(Exception):
@@ -97,7 +95,7 @@ class Response(TrioResponse):
 
     def __init__(
         self,
-        content: str | bytes | AsyncGenerator[bytes, None] | None = None,
+        content: str | bytes | AsyncGenerator[bytes] | None = None,
         status_code: int = 200,
         headers: Mapping[str, str] | None = None,
         media_type: str | None = None,
@@ -132,11 +130,15 @@ class _RequestTask(TrioASGIHTTPConnection):
         self, nursery: trio.Nursery, request: quart.Request, receive: Any
     ) -> None:
         """Cancel on disconnect, as Quart does, but never leave a received POST half applied."""
+        body = bytearray()
         is_received = False
         while (message := await receive())["type"] == "http.request":
-            request.body.append(message.get("body", b""))
-            if is_received := not message.get("more_body"):
-                request.body.set_complete()
+            if is_received:
+                continue
+            body += message.get("body", b"")
+            # Quart checks the size only of a complete body, so an endless one must end here.
+            if is_received := not message.get("more_body") or len(body) > BODY_BYTES_MAX:
+                request.body.set_result(bytes(body))
         if not self._is_answered and (request.method != "POST" or not is_received):
             nursery.cancel_scope.cancel()
 
@@ -174,9 +176,9 @@ class App:
             {"scheme": "http", "http_version": "1.1", **scope, "path": path}, receive, send
         )
 
-    def serve(
-        self, route: Route[_Document]
-    ) -> Callable[[Callable[[Request], Awaitable[_Document | Response]]], None]:
+    def serve[Document](
+        self, route: Route[Document]
+    ) -> Callable[[Callable[[Request], Awaitable[Document | Response]]], None]:
         """Register the handler of a declared route. A GET route also answers HEAD.
 
         The handler returns the route's document. For another status, a stream or a body that is
@@ -221,7 +223,9 @@ class App:
         """Wrap all routes in an ASGI middleware."""
         self._asgi = middleware(self._asgi, **options)
 
-    def explain(self, kind: type[Problem], explain: Callable[[Problem], Response]) -> None:
+    def explain[Problem: Exception](
+        self, kind: type[Problem], explain: Callable[[Problem], Response]
+    ) -> None:
         """Register the response for an exception that a route raises."""
         self._handlers[kind] = explain
 
@@ -252,7 +256,7 @@ def error_response(message: str, code: int, word: str = "") -> Response:
     return json_response({"error": message, "code": word} if word else {"error": message}, code)
 
 
-def event_stream(pieces: AsyncGenerator[bytes, None]) -> Response:
+def event_stream(pieces: AsyncGenerator[bytes]) -> Response:
     """Return server-sent events, streamed until the client disconnects."""
     return Response(
         pieces,

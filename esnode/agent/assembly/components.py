@@ -214,7 +214,7 @@ class Components:
         )
         self.cluster.serve(collector.USAGE, self.report_api.answer)
 
-    def _make_scheduler(self, config: Config) -> "SchedulerService | None":
+    def _make_scheduler(self, config: Config) -> SchedulerService | None:
         if config.scheduler == "none":
             return None
         from esnode.agent.assembly.scheduler import make_scheduler
@@ -235,7 +235,7 @@ class Components:
             is_own_limit_binding=self._is_own_limit_binding,
         )
 
-    def _make_usage_recorder(self, config: Config) -> "UsageRecorder | None":
+    def _make_usage_recorder(self, config: Config) -> UsageRecorder | None:
         if not config.enable_accounting:
             return None
         from esnode.insights.accounting import recorder, sources, store
@@ -288,7 +288,7 @@ class Components:
         return self.job_limits.is_binding(gpu)
 
 
-def _make_slurm_privacy(config: Config, environment: Mapping[str, str]) -> "SlurmPrivacy | None":
+def _make_slurm_privacy(config: Config, environment: Mapping[str, str]) -> SlurmPrivacy | None:
     if config.scheduler != "slurm":
         return None
     from esnode.control.schedulers.slurm.client import SlurmClient

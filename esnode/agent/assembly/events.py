@@ -26,7 +26,7 @@ def make_events(
     def read_host_boot_id() -> str:
         try:
             return boot_id.read_text(encoding="ascii").strip()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return ""
 
     log_path = config.kernel_log_path if config.enable_gpu_events and system.IS_LINUX else ""

@@ -33,7 +33,7 @@ def make_scheduler(
     power: PowerController,
     migration: ClusterJobService,
     cluster: ClusterService,
-    pods: "PodWatch | None",
+    pods: PodWatch | None,
     emit: Callable[[str], None],
     monitor: ConditionMonitor | None = None,
     describe_own_limit: Callable[[str], str] = lambda job: "",
@@ -87,7 +87,7 @@ def make_scheduler(
     return service
 
 
-def _kubernetes_backend(pods: "PodWatch | None") -> Backend:
+def _kubernetes_backend(pods: PodWatch | None) -> Backend:
     from esnode.control.schedulers.kubernetes.api import NodeApi
     from esnode.control.schedulers.kubernetes.backend import KubernetesBackend
 

@@ -6,7 +6,6 @@ import io
 import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -14,20 +13,17 @@ from esnode.base.inputs.documents import decode_text
 from esnode.base.inputs.errors import BadDocument
 from esnode.base.inputs.limits import check_size
 
-Row = TypeVar("Row", bound=msgspec.Struct)
-_Parsed = TypeVar("_Parsed")
-
 TABLE_BYTES_MAX = 64 << 20
 _UNKNOWN = ("", "nan", "na", "n/a", "[n/a]", "[not supported]")
 """How spreadsheets, pandas, R and nvidia-smi write a missing number."""
 
 
-def read_table(path: Path, kind: type[Row]) -> list[Row]:
+def read_table[Row: msgspec.Struct](path: Path, kind: type[Row]) -> list[Row]:
     """Return at least one row, ignoring columns that `kind` lacks. Raises `BadDocument`."""
     return parse_table(path, lambda lines: _convert(lines, kind))
 
 
-def parse_table(path: Path, parse: Callable[[Iterator[list[str]]], _Parsed]) -> _Parsed:
+def parse_table[Parsed](path: Path, parse: Callable[[Iterator[list[str]]], Parsed]) -> Parsed:
     """Pass the cells of each non-empty line to `parse`, and add the line number to its errors."""
     text = _read_text(path)
     # The delimiter is the candidate that occurs most often in the first line.
@@ -41,7 +37,7 @@ def parse_table(path: Path, parse: Callable[[Iterator[list[str]]], _Parsed]) -> 
         raise BadDocument(f"line {reader.line_num or 1}: {cause}") from None
 
 
-def _convert(lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
+def _convert[Row: msgspec.Struct](lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
     """Convert a header and its rows to `kind`. Raises `BadDocument` if the columns do not match."""
     header = [name.lower().replace(" ", "_") for name in next(lines, [])]
     for field in msgspec.structs.fields(kind):

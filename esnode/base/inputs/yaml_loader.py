@@ -34,7 +34,7 @@ def load_yaml(text: str, *, verbatim: Collection[str], aliases: bool) -> object:
         raise
     except yaml.YAMLError as error:
         raise BadDocument(_describe(error) + paste_hint(text)) from None
-    except (ValueError, OverflowError):  # PyYAML calls chr() and int() unchecked
+    except ValueError, OverflowError:  # PyYAML calls chr() and int() unchecked
         raise BadDocument("is not YAML: invalid escape sequence or directive") from None
     if len(roots) > 1:
         raise _error(roots[1], "a second YAML document; put each in its own file")

@@ -5,7 +5,7 @@ Operator records are irreversible, so confirmation prompts include the node's id
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -32,10 +32,8 @@ if TYPE_CHECKING:
     from esnode.sdk.base.plan import RecordPlan
     from esnode.sdk.cluster.admission import NodePlan
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
-
-def with_signing_options(command: Command) -> Command:
+def with_signing_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options of a command that signs an operator record."""
     json_option = click.option(
         "--json", "as_json", is_flag=True, help="As JSON (esnode.operator_record/1)."
@@ -46,9 +44,7 @@ def with_signing_options(command: Command) -> Command:
 class OperatorSession(Session):
     """A session with keys that are loaded already, which prints its notes."""
 
-    def __init__(
-        self, *, endpoint: "AgentEndpoint", path: Path, keys: "OperatorCredentials"
-    ) -> None:
+    def __init__(self, *, endpoint: AgentEndpoint, path: Path, keys: OperatorCredentials) -> None:
         super().__init__(
             endpoint, operator_dir=path, on_progress=ProgressPrinter(prints_records=False)
         )
@@ -110,7 +106,7 @@ def approve(
     apply_plan(session, plan_approval(session, node, invite), as_json=as_json)
 
 
-def _show_consequences(session: Session, plan: "NodePlan") -> None:
+def _show_consequences(session: Session, plan: NodePlan) -> None:
     for line in plan.warnings:
         note(f"note: {line}")
     note_abandoned_jobs(session.endpoint, plan.node["id"], plan.node["name"])

@@ -138,9 +138,9 @@ def init(
 
 def _enrol_first_node(
     ctx: click.Context,
-    keys: "AuthorityKeys",
-    rack: "RackId",
-    node: "NodeName",
+    keys: AuthorityKeys,
+    rack: RackId,
+    node: NodeName,
     *,
     new_folder: Path | None,
 ) -> JoinResult:
@@ -160,7 +160,7 @@ def _enrol_first_node(
             with locked_identity_folder(ctx) as folder:
                 joined = save_stopped_node(folder, token, node)
             is_running = False
-    except (AgentForbids, PeerFault, CredentialsError, StateUnusable, EsnodeError, SystemExit):
+    except AgentForbids, PeerFault, CredentialsError, StateUnusable, EsnodeError, SystemExit:
         _delete_keys(new_folder)
         raise
     except (AgentRefused, AgentUnreachable) as error:
@@ -177,7 +177,7 @@ def _enrol_first_node(
     return joined
 
 
-def _is_certain(error: "AgentRefused") -> bool:
+def _is_certain(error: AgentRefused) -> bool:
     """Whether the error proves that the agent did not join."""
     return 400 <= error.status < 500 or error.code == "identity-unusable"
 
@@ -322,12 +322,12 @@ def invite(
     echo(format_token(token))
 
 
-def _authority_of(path: Path, credentials: "OperatorCredentials") -> "AuthorityKeys":
+def _authority_of(path: Path, credentials: OperatorCredentials) -> AuthorityKeys:
     return require_authority(path, credentials, "restore it, or pass --operator-dir")
 
 
 def _members(
-    ctx: click.Context, credentials: "OperatorCredentials"
+    ctx: click.Context, credentials: OperatorCredentials
 ) -> tuple[tuple[str, ...], set[str]]:
     """Return the addresses of live members, the local agent's first, and the names of all racks."""
     from cluster.base.errors import Malformed
@@ -364,8 +364,8 @@ def _members(
 
 
 def _invite_summary(
-    keys: "AuthorityKeys",
-    token: "InviteToken",
+    keys: AuthorityKeys,
+    token: InviteToken,
     rack: str,
     ttl: str,
     *,

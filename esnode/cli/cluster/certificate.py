@@ -34,7 +34,7 @@ class CertificateView:
     kind: str
     path: str
     facts: tuple[tuple[str, str], ...]
-    chain: tuple["ParsedCertificate", ...]
+    chain: tuple[ParsedCertificate, ...]
 
 
 @click.command("show-certificate")
@@ -144,13 +144,13 @@ def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None)
     )
 
 
-def _validity(certificate: "ParsedCertificate") -> str:
+def _validity(certificate: ParsedCertificate) -> str:
     from cluster.identity.validity import validity_at
 
     return str(validity_at(certificate.window, now_unix_seconds()))
 
 
-def _expiry_text(certificate: "ParsedCertificate") -> str:
+def _expiry_text(certificate: ParsedCertificate) -> str:
     seconds = certificate.window.end_unix_seconds - now_unix_seconds()
     days = abs(seconds) // _DAY_SECONDS
     when = f"in {days} days" if seconds >= 0 else f"{days} days ago"

@@ -20,7 +20,7 @@ REQUEST_TIMEOUT_SECONDS = 30.0
 """Joining, leaving and renewing wait for peers."""
 
 
-def default_node_name(given: str | None, remote: "AgentEndpoint | None" = None) -> "NodeName":
+def default_node_name(given: str | None, remote: AgentEndpoint | None = None) -> NodeName:
     """Return the given node name, or derive one from the host name of this or a `remote` machine.
 
     Raises:
@@ -51,7 +51,7 @@ def _valid_label(label: str) -> str:
     return "".join(char if char in allowed else "-" for char in label).strip("-")
 
 
-def request_join(endpoint: "AgentEndpoint", token: "InviteToken", name: "NodeName") -> JoinResult:
+def request_join(endpoint: AgentEndpoint, token: InviteToken, name: NodeName) -> JoinResult:
     """Ask the running agent to join.
 
     Raises:
@@ -70,7 +70,7 @@ def request_join(endpoint: "AgentEndpoint", token: "InviteToken", name: "NodeNam
     )
 
 
-def request_rejoin(endpoint: "AgentEndpoint") -> JoinResult:
+def request_rejoin(endpoint: AgentEndpoint) -> JoinResult:
     """Ask the running agent to rejoin with its stored identity. Raises as `request_join` does."""
     from esnode.client.routes import fetch
     from esnode.model.routes.cluster import REJOIN

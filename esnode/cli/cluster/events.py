@@ -209,7 +209,7 @@ def _cells(event: ClusterEvent) -> tuple[str, str, str, str]:
 
 
 def _fetch_timeline(
-    endpoint: "AgentEndpoint", start: float | None, node: str | None, job: str | None
+    endpoint: AgentEndpoint, start: float | None, node: str | None, job: str | None
 ) -> ClusterEventList:
     """Fetch the stored events of all nodes."""
     from esnode.client import AgentRefused
@@ -239,7 +239,7 @@ def _report_missing(ctx: click.Context, document: ClusterEventList, node: str | 
 
 
 def _list(
-    endpoint: "AgentEndpoint",
+    endpoint: AgentEndpoint,
     document: ClusterEventList,
     after: int | None,
     start: float | None,
@@ -267,7 +267,7 @@ def _list(
 
 
 def _follow(
-    current_endpoint: Callable[[], "AgentEndpoint"],
+    current_endpoint: Callable[[], AgentEndpoint],
     after: int | None,
     start: float | None,
     rows: EventLines | None,
@@ -313,7 +313,7 @@ def _follow(
 
 
 def _line(
-    message: "ServerSentEvent",
+    message: ServerSentEvent,
     start: float | None,
     rows: EventLines | None,
     is_shown: Callable[[ClusterEvent], bool],

@@ -93,7 +93,7 @@ def unfreeze(
     _apply(operator, operator.plan_unfreeze(rack=rack), wait_seconds, as_json=as_json)
 
 
-def _apply(operator: "Operator", plan: "FreezePlan", wait_seconds: float, *, as_json: bool) -> None:
+def _apply(operator: Operator, plan: FreezePlan, wait_seconds: float, *, as_json: bool) -> None:
     for line in plan.warnings:
         note(f"note: {line}")
     if not plan.steps:

@@ -2,7 +2,7 @@
 
 import json
 import sys
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -43,9 +43,6 @@ from esnode.sdk.cluster.enrolment import (
 
 if TYPE_CHECKING:
     from cluster.identity.tokens import InviteToken
-
-
-_Result = TypeVar("_Result", JoinResult, RenewalResult)
 
 
 @click.command()
@@ -127,12 +124,14 @@ def _join_with_token(ctx: click.Context, text: str, node: str | None) -> tuple[J
     return _with_approval_hint(joined, invite), is_running
 
 
-def _with_approval_hint(joined: _Result, token: "InviteToken") -> _Result:
+def _with_approval_hint[Result: (JoinResult, RenewalResult)](
+    joined: Result, token: InviteToken
+) -> Result:
     hint = approval_hint(token, joined)
     return _with_detail(joined | {"awaits_approval": True}, hint) if hint else joined
 
 
-def _with_detail(joined: _Result, line: str | None) -> _Result:
+def _with_detail[Result: (JoinResult, RenewalResult)](joined: Result, line: str | None) -> Result:
     """Append a line to the response's `detail`."""
     if not line:
         return joined

@@ -52,7 +52,7 @@ from esnode.views.text.power.states import usable_prefix
 from esnode.views.text.power.verdict import protection_counts, verdict_lines, work_lines, worst_work
 from esnode.views.text.tables.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.views.text.tables.filter import Condition, SortOrder, sort_rows
-from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.rows import AnyRow
 from esnode.views.text.tables.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.views.text.text import at_width, table
 
@@ -204,14 +204,16 @@ def domain_tree(domains: Sequence[SiteRow], style: TableStyle) -> str:
     return table(head, list(map(cells, domains)), right=(2, 3, 4))
 
 
-def selected_rows(rows: Sequence[RowT], options: StatusOptions) -> list[RowT]:
+def selected_rows[RowT: AnyRow = AnyRow](
+    rows: Sequence[RowT], options: StatusOptions
+) -> list[RowT]:
     """Filter and sort rows."""
     condition = options.condition
     matching: list[Row] = [row for row in rows if condition is None or condition(row)]
     return cast("list[RowT]", sort_rows(matching, options.order))
 
 
-def table_of(
+def table_of[RowT: AnyRow = AnyRow](
     rows: Sequence[RowT], columns: Sequence[Column[RowT]], options: StatusOptions, *, is_asked: bool
 ) -> str:
     """Render a table. `is_asked` marks the one to which --filter, --sort and --columns apply."""

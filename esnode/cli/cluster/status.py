@@ -194,7 +194,7 @@ def _reader(
 
 
 def _read(
-    endpoint: "AgentEndpoint", query: Query, seconds: float, options: StatusOptions
+    endpoint: AgentEndpoint, query: Query, seconds: float, options: StatusOptions
 ) -> ClusterStatus:
     """Fetch the status document, with its rows filtered and sorted."""
     from esnode.client.routes import fetch

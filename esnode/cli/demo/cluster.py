@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from cluster.base.files import node_folder
 from cluster.base.ids import ClusterName, NodeName, RackId
@@ -44,7 +44,6 @@ STOP_SECONDS = 5.0
 SETTLE_SECONDS = 60.0
 INVITE_SECONDS = 3600
 SCHEMA = "esnode.cluster_status/"
-_Document = TypeVar("_Document")
 
 
 class DemoFailed(Exception):
@@ -61,7 +60,7 @@ class DemoNode:
     hardware: str
     rest_watts: int
     """Maximum non-GPU draw."""
-    process: "subprocess.Popen[bytes] | None" = None
+    process: subprocess.Popen[bytes] | None = None
     is_frozen: bool = False
 
     @property
@@ -157,12 +156,12 @@ class DemoNode:
             return None
         try:
             return request_document(self.endpoint, path, schema=schema)
-        except (AgentUnreachable, AgentRefused):
+        except AgentUnreachable, AgentRefused:
             return None
 
-    def read(self, route: Route[_Document]) -> _Document | None:
+    def read[Document](self, route: Route[Document]) -> Document | None:
         """As `ask`, for a declared route."""
-        return cast("_Document | None", self.ask(route.target(), route.schema))
+        return cast("Document | None", self.ask(route.target(), route.schema))
 
     def last_log_line(self) -> str:
         """Return the last line of the agent's log."""
@@ -312,7 +311,7 @@ def running_demo(
 
 
 def _enrol(
-    keys: "AuthorityKeys", machine: DemoNode, *, seeds: tuple[str, ...], may_found: bool
+    keys: AuthorityKeys, machine: DemoNode, *, seeds: tuple[str, ...], may_found: bool
 ) -> None:
     token = create_invite(
         keys,
@@ -334,7 +333,9 @@ def rest_watts(hardware: str) -> int:
     return math.ceil(host_watts + sum(model.chassis_share_watts for model in models))
 
 
-def wait_for(poll: Callable[[], _Document | None], seconds: float, failure: str) -> _Document:
+def wait_for[Document](
+    poll: Callable[[], Document | None], seconds: float, failure: str
+) -> Document:
     """Poll `poll` until it returns a value.
 
     Raises:

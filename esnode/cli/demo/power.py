@@ -196,7 +196,7 @@ def _rack_spec(
     range_watts: tuple[int, int],
     budget_watts: int | None,
     ratio: float = DYNAMIC_RATIO,
-) -> "RackSpec":
+) -> RackSpec:
     """Build the rack's configuration. All machines share one power range."""
     from esnode.power.budgets.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
 
@@ -221,7 +221,7 @@ def budget_name(rack: str) -> str:
     return rack if rack == ROW else f"rack {rack}"
 
 
-def _plan_rack(session: Session, spec: "RackSpec") -> Plan:
+def _plan_rack(session: Session, spec: RackSpec) -> Plan:
     return plan_custom_budget(fetch_context(session), spec)
 
 

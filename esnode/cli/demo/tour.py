@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster.migration.policy import STEADY_SECONDS
 from esnode.base.clock import boottime_seconds, monotonic_seconds, unix_seconds
@@ -36,7 +36,6 @@ from esnode.views.text.tables.table import TableStyle
 from esnode.views.text.text import table
 
 STEP_TIMEOUT_SECONDS = 120.0
-_Found = TypeVar("_Found")
 FAILED_FAN_RATIO = 0.2
 """Enough to overheat a busy GPU within seconds, but not to shut it down."""
 REBALANCE_SECONDS = 8.0
@@ -295,8 +294,8 @@ class Tour:
         *lines, _unfinished = (self._folder / f"{job}.log").read_text().split("\n")
         return [(event, int(step)) for event, step in map(str.split, lines)]
 
-    def _wait(self, poll: Callable[[], _Found | None], failure: str) -> _Found:
-        def checked() -> _Found | None:
+    def _wait[Found](self, poll: Callable[[], Found | None], failure: str) -> Found:
+        def checked() -> Found | None:
             for machine in self._demo.machines:
                 if not machine.is_running:
                     raise DemoFailed(

@@ -121,7 +121,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
         echo(line)
 
 
-def _explained(endpoint: "AgentEndpoint", document: JobDocument) -> JobExplanation:
+def _explained(endpoint: AgentEndpoint, document: JobDocument) -> JobExplanation:
     from esnode.client.routes import fetch
 
     if document["phase"] not in OWNED_PHASES:
@@ -129,7 +129,7 @@ def _explained(endpoint: "AgentEndpoint", document: JobDocument) -> JobExplanati
     return fetch(endpoint, EXPLAIN_JOB, document["id"])
 
 
-def _fetch_candidates(endpoint: "AgentEndpoint", document: JobDocument) -> MigrationOptions | None:
+def _fetch_candidates(endpoint: AgentEndpoint, document: JobDocument) -> MigrationOptions | None:
     """Fetch the results of the last cluster placement attempt; None if there was none."""
     from esnode.client.routes import fetch
 
@@ -151,7 +151,7 @@ def _candidate_lines(candidates: MigrationOptions | None) -> list[str]:
 
 
 def _decisions(
-    endpoint: "AgentEndpoint", job: str
+    endpoint: AgentEndpoint, job: str
 ) -> tuple[list[ControlDecision], dict[str, int | None]]:
     """Fetch recent guardrail decisions about the job, and GPU indices by UUID."""
     from esnode.client.routes import fetch

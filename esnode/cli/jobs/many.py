@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -20,7 +20,7 @@ from esnode.cli.jobs.submit.secrets import without_values
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session
-from esnode.cli.shared.options import Command, control_endpoint, exits_on_error, note
+from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, progress_line
 from esnode.jobs.model.name_patterns import has_ranges, is_pattern
 from esnode.jobs.model.time_limits import parse_time_limit
@@ -70,7 +70,7 @@ class Selector(NamedTuple):
         return bool(self.users or self.is_own or self.state or any(map(is_pattern, self.names)))
 
 
-def with_selection(command: Command) -> Command:
+def with_selection[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that select many jobs."""
     options = (
         click.option("--me", "is_own", is_flag=True, help="Select your own jobs."),
@@ -266,7 +266,7 @@ def change_jobs(
 
 def _exit_with_summary(
     ctx: click.Context,
-    sender: "Sender",
+    sender: Sender,
     changed_count: int,
     outcome: str,
     code: int,
@@ -314,7 +314,7 @@ def _is_unconfirmed(error: BaseException | None) -> bool:
 class Sender:
     """Sends each job's request, but none to a node that has failed to answer one."""
 
-    session: "Session"
+    session: Session
     send: Callable[[LocatedJob], JobDocument]
     selector: Selector
     errors: list[EsnodeError] = field(default_factory=list)
@@ -415,7 +415,7 @@ class Sender:
 
         try:
             return locate_job(self.session, job.id)
-        except (AgentRefused, EsnodeError):
+        except AgentRefused, EsnodeError:
             return None
         except AgentUnreachable:  # a search asks only the local agent
             self._is_local_agent_silent = True
@@ -444,7 +444,7 @@ def _batches(
     return [*(("queued", queued) for queued in queues), *((None, rest) for rest in rests if rest)]
 
 
-def _selected(session: "Session", selector: Selector, outcome: str) -> tuple[list[LocatedJob], int]:
+def _selected(session: Session, selector: Selector, outcome: str) -> tuple[list[LocatedJob], int]:
     """Return the jobs, and the exit code that applies even if all of them are changed."""
     from esnode.sdk.jobs.job_selection import select_jobs
 
@@ -480,7 +480,7 @@ def _users_of(selector: Selector) -> set[str]:
     return users
 
 
-def _note_stopped_jobs(session: "Session", selector: Selector) -> None:
+def _note_stopped_jobs(session: Session, selector: Selector) -> None:
     from esnode.sdk.jobs.job_selection import select_jobs
 
     if selector.state or not selector.is_bulk:

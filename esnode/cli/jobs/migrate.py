@@ -230,7 +230,7 @@ def _add_other_nodes(document: MigrationList, job: LocatedJob) -> None:
         document.setdefault("replacements", []).extend(other.get("replacements", ()))
 
 
-def _apply(operator: "Operator", plan: "MigrationPlan", **options: Any) -> MigrationReport:
+def _apply(operator: Operator, plan: MigrationPlan, **options: Any) -> MigrationReport:
     """Apply the plan, and return its document, also if the migration fails."""
     return cast("MigrationReport", final_document(operator, plan, **options))
 

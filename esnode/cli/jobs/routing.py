@@ -1,12 +1,13 @@
 """Finds a job anywhere in the cluster and routes requests to its node through the local agent."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from esnode.cli.shared.exits import exiting
 from esnode.cli.shared.forwarding import OPERATOR_DIR, forwarding_session
-from esnode.cli.shared.options import Command, control_endpoint, with_socket
+from esnode.cli.shared.options import control_endpoint, with_socket
 from esnode.cli.shared.plans import open_operator
 from esnode.sdk.jobs import job_search
 from esnode.sdk.jobs.found_jobs import LocatedJob
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
     from esnode.sdk.operator import Operator
 
 
-def with_routing(command: Command) -> Command:
+def with_routing[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options of a command that may be forwarded to another node."""
     return click.option(
         "--operator-dir",
@@ -37,7 +38,7 @@ def locate_job(
     )
 
 
-def job_operator(ctx: click.Context, socket_path: str | None) -> "Operator":
+def job_operator(ctx: click.Context, socket_path: str | None) -> Operator:
     """Return the operator of a command that has the options of `with_routing`."""
     return open_operator(
         ctx, {"socket_path": socket_path, "operator_dir": ctx.meta.get(OPERATOR_DIR)}

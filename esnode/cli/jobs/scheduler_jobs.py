@@ -48,7 +48,7 @@ def migration_table(migrations: list[SchedulerMigration]) -> str:
 
 def migrate_run(
     ctx: click.Context,
-    endpoint: "AgentEndpoint",
+    endpoint: AgentEndpoint,
     runs: list[ListedJobRow],
     order: Mapping[str, object],
     *,
@@ -99,7 +99,7 @@ def migrate_run(
 
 
 def _follow(
-    endpoint: "AgentEndpoint", migration: SchedulerMigration, *, shows_progress: bool
+    endpoint: AgentEndpoint, migration: SchedulerMigration, *, shows_progress: bool
 ) -> SchedulerMigration:
     job = migration["job"]
     shown = ""

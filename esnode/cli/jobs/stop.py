@@ -196,7 +196,7 @@ def resume(
     _apply_all(ctx, operator, plans, as_json=as_json, code=code)
 
 
-def _resumable_jobs(operator: "Operator", patterns: list[str]) -> tuple[list["LocatedJob"], int]:
+def _resumable_jobs(operator: Operator, patterns: list[str]) -> tuple[list[LocatedJob], int]:
     """Return the patterns' jobs, and the exit code that applies even if all of them resume."""
     from esnode.sdk.jobs.resume_selection import select_for_resume
     from esnode.sdk.operator import session_of
@@ -213,8 +213,8 @@ def _resumable_jobs(operator: "Operator", patterns: list[str]) -> tuple[list["Lo
 
 def _apply_all(
     ctx: click.Context,
-    operator: "Operator",
-    plans: "Sequence[StopPlan | ResumePlan]",
+    operator: Operator,
+    plans: Sequence[StopPlan | ResumePlan],
     *,
     as_json: bool,
     wait: bool | None = False,
@@ -227,7 +227,7 @@ def _apply_all(
     `code` is the exit code if no request fails.
     """
 
-    def apply(plan: "StopPlan | ResumePlan", seconds: float) -> JobDocument:
+    def apply(plan: StopPlan | ResumePlan, seconds: float) -> JobDocument:
         job_id = plan.job.id
         with message_on_interrupt(
             f"Job {job_id} is still stopping; see `esnode job show {job_id}`."

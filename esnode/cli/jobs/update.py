@@ -101,11 +101,11 @@ def update(
 
 
 def _changes(
-    spec: "JobSpec",
+    spec: JobSpec,
     command: tuple[str, ...],
     unset: tuple[str, ...],
     given: SubmitOptions,
-    endpoint: "AgentEndpoint",
+    endpoint: AgentEndpoint,
 ) -> dict[str, Any]:
     """Return the fields that the options change."""
     from esnode.cli.jobs.submit.options import (
@@ -138,9 +138,7 @@ def _changes(
     return changes | ({"environment": variables} if variables else {})
 
 
-def _present_files(
-    old: "JobSpec", document: "SpecDocument", endpoint: "AgentEndpoint"
-) -> dict[str, str]:
+def _present_files(old: JobSpec, document: SpecDocument, endpoint: AgentEndpoint) -> dict[str, str]:
     """Record the new command's files as a submission does, and return the variables for that."""
     from esnode.cli.jobs.submit.caller_process import add_caller_process
     from esnode.cli.jobs.submit.kept_projects import Draft, with_kept_projects
@@ -171,7 +169,7 @@ def _present_files(
     return {name: value for name, value in spec.environment if name in COMMAND_VARIABLES}
 
 
-def _resume_command(session: "Session", job: JobDocument) -> str:
+def _resume_command(session: Session, job: JobDocument) -> str:
     """Return the command that resumes a job, and the jobs that have failed for lack of it."""
     from esnode.jobs.model.spec_parser import spec_of
     from esnode.sdk.jobs.job_selection import select_own_with_ended

@@ -95,7 +95,7 @@ def local_notes(document: NodeJobList, *, is_all: bool, placed: Sequence[Cluster
     return notes
 
 
-def placed_elsewhere(endpoint: "AgentEndpoint", document: NodeJobList) -> list[ClusterJob]:
+def placed_elsewhere(endpoint: AgentEndpoint, document: NodeJobList) -> list[ClusterJob]:
     """Return the unfinished jobs that left this node before their first start."""
     from esnode.client import AgentRefused, AgentUnreachable
 
@@ -241,7 +241,7 @@ def _cpu_ratio(job: JobSummary, before: tuple[float, float] | None, now: float) 
     return float(job["cpu_seconds"] - cpu_seconds_before) / (now - sampled_at)
 
 
-def _trace(endpoint: "AgentEndpoint", job: JobDocument) -> JobTrace:
+def _trace(endpoint: AgentEndpoint, job: JobDocument) -> JobTrace:
     """Return the trace of a job that has migrated away; `trouble` also holds a failed request."""
     from esnode.client import AgentRefused, AgentUnreachable
 

@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -21,14 +21,13 @@ if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
     from esnode.control.policy.model import Profile
 
-_Document = TypeVar("_Document")
 TIMEOUT_SECONDS = 30.0
 
 with_json = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 with_yes = click.option("-y", "--yes", "is_sure", is_flag=True, help="Skip confirmation.")
 
 
-def read_profile(path: str) -> "tuple[str, Profile]":
+def read_profile(path: str) -> tuple[str, Profile]:
     """Return a file's text and profile. Raises `BadDocument`."""
     from esnode.base.inputs.files import read_file
     from esnode.control.policy.parser import PROFILE_BYTES_MAX, parse_profile
@@ -37,7 +36,7 @@ def read_profile(path: str) -> "tuple[str, Profile]":
     return text, parse_profile(text)
 
 
-def profile_or_exit(*paths: str | None) -> "tuple[str, Profile]":
+def profile_or_exit(*paths: str | None) -> tuple[str, Profile]:
     """Read the one file that was named, or exit with a usage error."""
     named = [path for path in paths if path is not None]
     if len(named) != 1:
@@ -49,7 +48,7 @@ def profile_or_exit(*paths: str | None) -> "tuple[str, Profile]":
 
 
 def fetch(
-    endpoint: "AgentEndpoint", path: str, schema: str, body: Mapping[str, object] | None = None
+    endpoint: AgentEndpoint, path: str, schema: str, body: Mapping[str, object] | None = None
 ) -> dict[str, Any]:
     """GET `path`, or POST `body` to it. `schema` is the NAME in `esnode.NAME/VERSION`."""
     from esnode.client import request_document
@@ -60,12 +59,12 @@ def fetch(
         )
 
 
-def fetch_or_exit(
-    endpoint: "AgentEndpoint",
-    route: Route[_Document],
+def fetch_or_exit[Document](
+    endpoint: AgentEndpoint,
+    route: Route[Document],
     body: Mapping[str, object] | None = None,
     query: Query | None = None,
-) -> _Document:
+) -> Document:
     """Call a route, and exit if the agent is too old for profiles."""
     from esnode.client import routes
 
@@ -87,7 +86,7 @@ def _exit_if_unsupported() -> Iterator[None]:
         raise
 
 
-def fetch_revisions(endpoint: "AgentEndpoint", name: str | None) -> list[StoredRevision]:
+def fetch_revisions(endpoint: AgentEndpoint, name: str | None) -> list[StoredRevision]:
     """Return the revisions of one profile, or of all, oldest first."""
     revisions = fetch_or_exit(endpoint, POLICY_HISTORY)["revisions"]
     return [revision for revision in revisions if name in (None, revision["name"])]
@@ -101,8 +100,8 @@ class _ClusterChange(PolicyChange, StoredRevision):
 class Scope:
     """The target of a change: this node, or with an operator's key the whole cluster."""
 
-    endpoint: "AgentEndpoint"
-    operator: "OperatorSession | None"
+    endpoint: AgentEndpoint
+    operator: OperatorSession | None
 
     def __str__(self) -> str:
         return f"cluster {self.operator.keys.authority.name}" if self.operator else "this node"

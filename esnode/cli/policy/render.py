@@ -7,7 +7,6 @@ others with a blank line.
 import json
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
-from typing import TypeVar
 
 from esnode.base.text import UNKNOWN, counted, duration, number
 from esnode.cli.policy.outputs import BacktestRow, PlanOutput, StatusOutput
@@ -26,11 +25,9 @@ from esnode.views.text.cluster_text import Units
 from esnode.views.text.efficiency import WORKLOAD_COLUMNS, energy_text, figure_text
 from esnode.views.text.text import labelled, sanitize_document, table
 
-_Document = TypeVar("_Document")
 
-
-def show(
-    document: _Document, sections: Callable[[_Document], Iterator[str]], *, as_json: bool
+def show[Document](
+    document: Document, sections: Callable[[Document], Iterator[str]], *, as_json: bool
 ) -> None:
     """Print a document as JSON or as text."""
     if as_json:

@@ -222,7 +222,7 @@ def set_(
 
 
 def _await_present_budget(
-    operator: "Operator", change: "BudgetSetPlan", wait: str, *, dry_run: bool, as_json: bool
+    operator: Operator, change: BudgetSetPlan, wait: str, *, dry_run: bool, as_json: bool
 ) -> None:
     """Say that there is nothing to sign, and wait until the budget holds."""
     plan = cast("BudgetChangePlan", change.budget)

@@ -215,7 +215,7 @@ def is_inconclusive(result: CalibrationResult, reserve_watts: int) -> bool:
     return bool(result.get("is_upper_bound") and is_above_reserve)
 
 
-def _settings_file(agent: "AgentEndpoint") -> Path:
+def _settings_file(agent: AgentEndpoint) -> Path:
     """Return the file that the agent has read, or exit if settings there would have no effect."""
     from esnode.client.routes import fetch
     from esnode.model.routes.node import SETTINGS
@@ -254,7 +254,7 @@ def _store(file: Path, settings: Settings) -> None:
 
 def _evaluate(
     run: CalibrationRun, report: Path | None, is_own_load: bool
-) -> tuple[list["Check"], "Points"]:
+) -> tuple[list[Check], Points]:
     """Return the self-test's checks and speed curve, and write its report."""
     import msgspec
 
@@ -290,7 +290,7 @@ def _evaluate(
     return checks, measured_curve(readings, result) if result else ()
 
 
-def _check_lines(checks: list["Check"]) -> Iterator[str]:
+def _check_lines(checks: list[Check]) -> Iterator[str]:
     for check in checks:
         yield f"{check['result'].replace('fails', 'FAILS'):<14}{check['assumption']}"
         for text in filter(None, (check["evidence"], check["remedy"])):
@@ -331,7 +331,7 @@ def _describe_plan(plan: CalibrationPlan, command: tuple[str, ...], hold_seconds
 
 
 def _supervise(
-    agent: "AgentEndpoint", started: CalibrationRun, command: tuple[str, ...], hold_seconds: float
+    agent: AgentEndpoint, started: CalibrationRun, command: tuple[str, ...], hold_seconds: float
 ) -> tuple[CalibrationRun, str]:
     """Run the load, wait for the limits to be restored, and return the run and any error."""
     from esnode.cli.power.self_test_load import SteeredLoad

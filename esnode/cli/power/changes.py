@@ -1,13 +1,14 @@
 """Options of the commands that change a rack's slots or margin."""
 
-import click
+from collections.abc import Callable
+from typing import Any
 
-from esnode.cli.power.client import Command
+import click
 
 TIMEOUT = "60s"
 
 
-def with_change_options(command: Command) -> Command:
+def with_change_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --dry-run and --timeout."""
     timeout = click.option(
         "--timeout",

@@ -1,7 +1,7 @@
 """Options of the power commands, and wrappers of the library that exit on error."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,10 +14,8 @@ from esnode.sdk.base import context as sdk_context
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
-
-def with_wait(command: Command) -> Command:
+def with_wait[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --wait."""
     return click.option(
         "--wait",
@@ -51,7 +49,7 @@ def watts_or_none(name: str, text: str | None) -> int | None:
 
 
 @exiting
-def read_power(endpoint: "AgentEndpoint") -> NodePowerStatus:
+def read_power(endpoint: AgentEndpoint) -> NodePowerStatus:
     """Fetch the agent's power document; exit if the agent is too old."""
     return sdk_context.read_power(endpoint)
 

@@ -103,7 +103,7 @@ def _document_of(
     try:
         cluster = fetch(endpoint, CLUSTER_STATUS)
         machine = find_machine(read_machines(cluster), text)
-    except (AgentRefused, PowerCommandError):
+    except AgentRefused, PowerCommandError:
         return local
     # Only the node itself knows its hardware, and the floor that it needs.
     with suppress(AgentRefused, AgentUnreachable):

@@ -80,7 +80,7 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     _print(True, line, as_json=as_json)
 
 
-def query_gate(endpoint: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
+def query_gate(endpoint: AgentEndpoint, seconds: float) -> tuple[bool, str]:
     """Query the gate and return its state and reason. Any error counts as closed."""
     from esnode.client import TIMEOUT_SECONDS, AgentRefused, AgentUnreachable
     from esnode.client.routes import fetch
@@ -91,7 +91,7 @@ def query_gate(endpoint: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
         return evaluate_gate(document)
     except (AgentUnreachable, AgentRefused) as error:
         return False, str(error)
-    except (KeyError, TypeError, AttributeError):
+    except KeyError, TypeError, AttributeError:
         return False, (
             f"cannot parse the response from {endpoint.shown}; the agent may run another version"
         )

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from esnode.sdk.power.slots import LayoutPlan
 
 
-def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., None]:
+def _change_command(make_plan: Callable[..., LayoutPlan]) -> Callable[..., None]:
     """Turn a function that plans a change into a command that previews and applies it."""
 
     @with_change_options
@@ -85,13 +85,13 @@ def slot() -> None:
 @click.option("--node", metavar="NODE", help="With --static: the uncapped node in the slot.")
 @_change_command
 def add(
-    operator: "Operator",
+    operator: Operator,
     rack: str,
     name: str,
     floor: str | None,
     static: str | None,
     node: str | None,
-) -> "LayoutPlan":
+) -> LayoutPlan:
     """Reserve power for a new node or a static load.
 
     The other nodes lower their caps first. Power the new equipment on after the command succeeds.
@@ -113,8 +113,8 @@ def add(
 @_static
 @_change_command
 def set_slot(
-    operator: "Operator", rack: str, name: str, floor: str | None, static: str | None
-) -> "LayoutPlan":
+    operator: Operator, rack: str, name: str, floor: str | None, static: str | None
+) -> LayoutPlan:
     """Change the floor of a slot or the watts of a static load.
 
     \b
@@ -131,7 +131,7 @@ def set_slot(
 @click.argument("rack")
 @click.argument("name", metavar="SLOT")
 @_change_command
-def remove(operator: "Operator", rack: str, name: str) -> "LayoutPlan":
+def remove(operator: Operator, rack: str, name: str) -> LayoutPlan:
     """Remove an empty slot or a static load, and release its watts.
 
     Unplug a static load first. Free a node's slot with `esnode cluster recover` first.
@@ -155,7 +155,7 @@ def margin() -> None:
 @click.argument("rack")
 @click.argument("value", metavar="MARGIN")
 @_change_command
-def set_margin(operator: "Operator", rack: str, value: str) -> "LayoutPlan":
+def set_margin(operator: Operator, rack: str, value: str) -> LayoutPlan:
     """Set the part of the budget that is never allocated: 5% or 0.05.
 
     The margin covers meter error and short peaks. It is at most 50%.

@@ -54,7 +54,7 @@ _FINAL_SECONDS = 5
 def report(
     ctx: click.Context,
     limit_id: str,
-    day: "datetime | None",
+    day: datetime | None,
     as_json: bool,
     socket_path: str | None,
 ) -> None:
@@ -127,13 +127,13 @@ def report(
     ctx.exit(0 if all(rack["is_met"] for rack in racks) else EXIT_DEGRADED)
 
 
-def may_still_change(limit: "LimitDocument", records: "Sequence[LimitRecord]", now: float) -> bool:
+def may_still_change(limit: LimitDocument, records: Sequence[LimitRecord], now: float) -> bool:
     """Whether the records may still change."""
     end = max((record["end_unix_seconds"] for record in records), default=0)
     return now < min(end, limit["end_unix_seconds"]) + _FINAL_SECONDS
 
 
-def _describe_discarded(records: "Sequence[LimitRecord]") -> "LimitDocument":
+def _describe_discarded(records: Sequence[LimitRecord]) -> LimitDocument:
     """Describe a limit that the log no longer has, from the nodes' records of it."""
     first = records[0]
     return {
@@ -150,8 +150,8 @@ def _describe_discarded(records: "Sequence[LimitRecord]") -> "LimitDocument":
 
 
 def _read_rack(
-    endpoint: "AgentEndpoint", machines: "Sequence[InventoryNode]", rack: str, path: str, since: int
-) -> "RackLimitReport":
+    endpoint: AgentEndpoint, machines: Sequence[InventoryNode], rack: str, path: str, since: int
+) -> RackLimitReport:
     """Return the fullest record among a few nodes of a rack whose clocks agree with ours."""
     import msgspec
 
@@ -185,7 +185,7 @@ def _read_rack(
             else:
                 record = msgspec.convert(answer["record"], Occurrence)
                 records.append((record, node.name, answer["now_unix_seconds"]))
-        except (AgentRefused, AgentUnreachable, KeyError, TypeError, msgspec.ValidationError):
+        except AgentRefused, AgentUnreachable, KeyError, TypeError, msgspec.ValidationError:
             problems.append(f"{node.name} did not answer")
     if not records:
         return report_rack(rack, None, None, f"no record: {'; '.join(problems) or 'no nodes'}")

@@ -101,7 +101,7 @@ def join(
         )
 
 
-def _default_slot(operator: "Operator", node: str) -> str:
+def _default_slot(operator: Operator, node: str) -> str:
     """Return the slot that `cluster join` proposed, or the one that the node already has."""
     from esnode.cli.shared.slot_advice import free_slot
     from esnode.power.budgets.inventory import read_machines

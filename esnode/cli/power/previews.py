@@ -38,7 +38,7 @@ _SAME_PEAK_NOTE = (
 )
 
 
-def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | None = None) -> str:
+def preview_genesis(plan: GenesisPlan, slowdown: str = "", peak_watts: int | None = None) -> str:
     """Preview the initial cap of each slot and the budget breakdown."""
     rows = [
         [
@@ -63,14 +63,14 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
     return _genesis_page(plan, caps_table, breakdown, slowdown, peak_watts)
 
 
-def _draw_text(machine: "InventoryNode | None") -> str:
+def _draw_text(machine: InventoryNode | None) -> str:
     """Format a node's present draw, marked if it is an estimate."""
     if machine is None or machine.draw_watts is None:
         return number(None)
     return ("~" if machine.is_draw_estimated else "") + number(machine.draw_watts)
 
 
-def summarize_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
+def summarize_first_budget(plan: GenesisPlan, slowdown: str, peak_watts: int | None) -> str:
     """Preview a first budget with all its warnings, but without a row for each node."""
     genesis = plan.genesis
     names = [slot.machine.name for slot in plan.slots if slot.machine]
@@ -82,7 +82,7 @@ def summarize_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int |
     )
 
 
-def preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
+def preview_first_budget(plan: GenesisPlan, slowdown: str, peak_watts: int | None) -> str:
     """Preview the first budget of `power budget set`, for a reader who knows only the tutorial.
 
     If every slot is a node with an equal share, the slots and shares say nothing, and are left out.
@@ -110,12 +110,12 @@ def preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | N
     return _genesis_page(plan, caps_table, breakdown, slowdown, peak_watts)
 
 
-def _margin_text(plan: "GenesisPlan") -> str:
+def _margin_text(plan: GenesisPlan) -> str:
     return precise_percent_text(Fraction(plan.genesis.margin_ppm, MILLION))
 
 
 def _genesis_page(
-    plan: "GenesisPlan",
+    plan: GenesisPlan,
     caps_table: str,
     breakdown: list[tuple[str, str, str]],
     slowdown: str,
@@ -137,13 +137,13 @@ def _genesis_page(
     )
 
 
-def _occupant(slot: "GenesisSlot") -> str:
+def _occupant(slot: GenesisSlot) -> str:
     if slot.machine is not None:
         return slot.machine.name
     return "static load" if slot.is_static else "empty"
 
 
-def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: str = "") -> str:
+def preview_budget(plan: BudgetPlan, names: Mapping[NodeId, str], slowdown: str = "") -> str:
     """Preview the cap changes and the nodes that would be parked."""
     old = plan.old_watts
     new = plan.new_watts
@@ -175,7 +175,7 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
 
 
 def preview_restored_budget(
-    plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: str = ""
+    plan: BudgetPlan, names: Mapping[NodeId, str], slowdown: str = ""
 ) -> str:
     """Preview a budget for a rack whose budget was removed. No node reports its shares."""
     # The nodes have no caps to compare, so the table lists only their floors.
@@ -203,7 +203,7 @@ def preview_restored_budget(
     )
 
 
-def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: str = "") -> str:
+def preview_change(plan: ChangePlan, names: Mapping[NodeId, str], slowdown: str = "") -> str:
     """Caps and totals before and after a change to slots or margin."""
     before, after = (
         {
@@ -235,9 +235,9 @@ def _caps_legend(*, has_peak: bool) -> str:
 
 
 def _caps_table(
-    caps: "tuple[CapChange, ...]",
+    caps: tuple[CapChange, ...],
     parked: tuple[str, ...],
-    names: "Mapping[NodeId, str]",
+    names: Mapping[NodeId, str],
     *,
     has_peak: bool,
 ) -> str:
@@ -260,7 +260,7 @@ def _caps_table(
     return table(head, rows, right=(2, 3, 4, 5, 6))
 
 
-def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
+def preview_retire(plan: RetirePlan, newcomers: Mapping[str, str]) -> str:
     """Preview the nodes that are removed and added, and those that must acknowledge."""
     command = plan.command
     lines = [

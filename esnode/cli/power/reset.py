@@ -72,7 +72,7 @@ def reset(
         )
 
 
-def _preview(context: "PowerContext", record: "RetireCommand", reports: "Reports") -> str:
+def _preview(context: PowerContext, record: RetireCommand, reports: Reports) -> str:
     names = context.names
     slots = dict(record.added)
     lines = [f"RESET LEDGERS of {record.domain_id}", ""]

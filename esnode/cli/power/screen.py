@@ -44,7 +44,7 @@ from esnode.views.text.power.states import GRADE_WORDS, STATE_WORDS, headroom_pa
 from esnode.views.text.power.verdict import coverage_lines, power_text, work_lines
 from esnode.views.text.tables import fields
 from esnode.views.text.tables.columns import ALWAYS, Column, watts_word
-from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.rows import AnyRow
 from esnode.views.text.tables.table import TableStyle, lay_out, with_left_out
 from esnode.views.text.text import at_width
 
@@ -307,7 +307,9 @@ def _prediction(domain: DomainStatus) -> list[tuple[str, str, str]]:
     return [("slowdown", f"{percent(slowdown)}%", text)]
 
 
-def _watts_column(name: str, field: fields.Field[RowT], *, keeps: int) -> Column[RowT]:
+def _watts_column[RowT: AnyRow = AnyRow](
+    name: str, field: fields.Field[RowT], *, keeps: int
+) -> Column[RowT]:
     column = fields.numeric(name, field, keeps=keeps)
 
     def write(row: RowT, units: Units) -> str:

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from esnode.sdk.operator import Operator
     from esnode.sdk.power.site import SitePlan
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
-
 
 @click.group(cls=CommandGroup, commands=[status])
 def site() -> None:
@@ -39,7 +37,7 @@ def site() -> None:
     """
 
 
-def _with_file(command: _Command) -> _Command:
+def _with_file[Command: Callable[..., Any]](command: Command) -> Command:
     """Add FILE and the options that `plan` and `apply` share."""
     for decorate in (
         with_operator_folder,
@@ -158,6 +156,6 @@ def apply(
 
 def _plan(
     ctx: click.Context, keys: dict[str, str | None], file: str, *, undo_cuts: bool, prune: bool
-) -> "tuple[Operator, SitePlan]":
+) -> tuple[Operator, SitePlan]:
     operator = open_operator(ctx, keys)
     return operator, operator.plan_site(file, undo_cuts=undo_cuts, prune=prune)

@@ -28,7 +28,7 @@ _BATCH = 64
 
 
 def plan_document(
-    socket: AgentEndpoint, plan: "SitePlan", *, is_reviewed: bool = True
+    socket: AgentEndpoint, plan: SitePlan, *, is_reviewed: bool = True
 ) -> SitePlanDocument:
     """Describe each step of the plan, with its predicted slowdown at the present load.
 
@@ -76,7 +76,7 @@ def plan_document(
     unmet = planned_conditions(floors, power_documents(readings))
     return {
         "schema": "esnode.site_plan/1",
-        "steps": list(map(step, plan.steps, plan.changes)),
+        "steps": list(map(step, plan.steps, plan.changes, strict=False)),
         "warnings": [*plan.warnings, *preview_lines(unmet)],
         "advice": budget_advice(plan, slowdowns),
     }

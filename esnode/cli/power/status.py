@@ -154,7 +154,7 @@ def exit_code(document: _Status) -> int:
     return EXIT_DEGRADED if is_bad else 0
 
 
-def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> _Status:
+def _read_rack(endpoint: AgentEndpoint, rack: str | None) -> _Status:
     """Fetch the power document of the local rack, or the totals and slots of another."""
     from esnode.client.routes import fetch
     from esnode.model.routes.cluster import CLUSTER_STATUS

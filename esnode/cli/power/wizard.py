@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable
 from fractions import Fraction
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -21,17 +21,15 @@ from esnode.power.budgets.quantities import BadQuantity, read_part, read_watts, 
 if TYPE_CHECKING:
     from esnode.sdk.base.context import PowerContext
 
-T = TypeVar("T")
 
-
-def run_wizard(context: "PowerContext", rack: str | None) -> RackSpec:
+def run_wizard(context: PowerContext, rack: str | None) -> RackSpec:
     """Run the wizard; exit if there is no terminal."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         fail("--wizard needs a terminal; use --propose and --file instead", code=EXIT_USAGE)
     return prompt_rack_spec(context, rack)
 
 
-def prompt_rack_spec(context: "PowerContext", rack: str | None) -> RackSpec:
+def prompt_rack_spec(context: PowerContext, rack: str | None) -> RackSpec:
     """Prompt for every field of a rack file."""
     rack_name = rack or _ask("Rack", _text, str(context.power["rack"]))
     check_new(rack_domain_id(rack_name), context.all_domain_configs, context.racks)
@@ -88,7 +86,7 @@ def _ask_other_slots(what: str, *, is_static: bool) -> list[SlotSpec]:
     return slots
 
 
-def _ask(question: str, read: Callable[[object], T], proposed: str | None) -> T:
+def _ask[T](question: str, read: Callable[[object], T], proposed: str | None) -> T:
     """Prompt until `read` accepts the answer. `proposed` is the default."""
     while True:
         answer = click.prompt(question, default=proposed, err=True, type=str)

@@ -83,7 +83,7 @@ class _SettingCompleter(click.types.StringParamType):
 
 
 # The annotation is quoted, because `ParamType` takes no argument before click 8.4.
-TYPES: "dict[str, click.ParamType[Any]]" = {
+TYPES: dict[str, click.ParamType[Any]] = {
     **dict.fromkeys(("rack", "racks", "rack_id"), NameCompleter("racks")),
     **dict.fromkeys(("assignment", "setting"), _SettingCompleter()),
     "job": NameCompleter("jobs"),

@@ -5,7 +5,7 @@ import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 import click
 
@@ -40,10 +40,8 @@ _LOCATOR = "esnode.locator"
 _COMPLETION_SECONDS = 5
 """Time to connect to a remote agent during shell completion."""
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def add_config_options(*, is_hidden: bool) -> Callable[[F], F]:
+def add_config_options[F: Callable[..., Any]](*, is_hidden: bool) -> Callable[[F], F]:
     """Give a command one option for each configuration key.
 
     With `is_hidden`, the help lists only `--socket`. Without it, the help lists all others.
@@ -172,7 +170,7 @@ def simulated_hardware_path(ctx: click.Context) -> Path:
     return simulated_hardware_file(config_or_exit(ctx).config, os.environ)
 
 
-def agent_locator(ctx: click.Context, *, reconnect: bool = False) -> "AgentLocator":
+def agent_locator(ctx: click.Context, *, reconnect: bool = False) -> AgentLocator:
     """Return the command's locator. Its connection ends with the command."""
     from esnode.connection.locator import AgentLocator
     from esnode.connection.policy import ConnectPolicy

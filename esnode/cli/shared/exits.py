@@ -2,7 +2,6 @@
 
 import functools
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
@@ -13,8 +12,6 @@ from esnode.cli.shared.context import (
 )
 from esnode.sdk.base.errors import EsnodeError, InvalidRequest, NotAllowed, Unreachable
 
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
 _EXIT_CODES: dict[type[EsnodeError], int] = {
     InvalidRequest: EXIT_USAGE,
     Unreachable: EXIT_UNREACHABLE,
@@ -27,11 +24,11 @@ def exit_code(error: EsnodeError) -> int:
     return _EXIT_CODES.get(type(error), EXIT_DEGRADED)
 
 
-def exiting(function: Callable[_P, _R]) -> Callable[_P, _R]:
+def exiting[**P, R](function: Callable[P, R]) -> Callable[P, R]:
     """Wrap a function so that it prints a library error and exits."""
 
     @functools.wraps(function)
-    def run(*arguments: _P.args, **options: _P.kwargs) -> _R:
+    def run(*arguments: P.args, **options: P.kwargs) -> R:
         try:
             return function(*arguments, **options)
         except EsnodeError as error:

@@ -35,6 +35,6 @@ def require_cluster_hash_of_member(ctx: click.Context, config: Config) -> None:
 def _has_cluster_hash() -> bool:
     try:
         hashlib.blake2b(digest_size=8)
-    except (TypeError, ValueError):  # RHEL's Python replaces the function with OpenSSL's
+    except TypeError, ValueError:  # RHEL's Python replaces the function with OpenSSL's
         return False
     return True

@@ -16,13 +16,13 @@ _SESSION = "esnode.forwarding_session"
 
 
 def endpoint_for_node(
-    ctx: click.Context, endpoint: "AgentEndpoint", *, via: str, to: str
-) -> "AgentEndpoint":
+    ctx: click.Context, endpoint: AgentEndpoint, *, via: str, to: str
+) -> AgentEndpoint:
     """Return an endpoint for node `to`, reached through the local agent, which is node `via`."""
     return forwarding_session(ctx, endpoint).endpoint_for(via=via, to=to)
 
 
-def forwarding_session(ctx: click.Context, endpoint: "AgentEndpoint") -> Session:
+def forwarding_session(ctx: click.Context, endpoint: AgentEndpoint) -> Session:
     """Return the command's session for forwarded requests, which loads the key only once."""
     session: Session | None = ctx.meta.get(_SESSION)
     if session is None or session.endpoint != endpoint:

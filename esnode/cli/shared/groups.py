@@ -78,7 +78,7 @@ class CommandGroup(click.Group):
             _accept_short_help(command)
         return command
 
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list["CompletionItem"]:
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Offer no replaced command."""
         items = super().shell_complete(ctx, incomplete)
         return [item for item in items if item.value not in self.replaced]

@@ -46,7 +46,7 @@ with_html = click.option(
 )
 
 
-def write_html(ctx: click.Context, build: Callable[[], "Page"]) -> None:
+def write_html(ctx: click.Context, build: Callable[[], Page]) -> None:
     """Build and write the page, if `--html` was given."""
     if (path := ctx.meta.get(__name__)) is None:
         return

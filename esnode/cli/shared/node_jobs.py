@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 _TIMEOUT_SECONDS = 15.0
 
 
-def note_abandoned_jobs(endpoint: "AgentEndpoint", node_id: str, name: str) -> None:
+def note_abandoned_jobs(endpoint: AgentEndpoint, node_id: str, name: str) -> None:
     """Name a node's unfinished jobs, and the command that would save them."""
     from esnode.client import AgentRefused
 

@@ -10,7 +10,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -38,12 +38,8 @@ from esnode.sdk.base.errors import translated
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
-P = ParamSpec("P")
-R = TypeVar("R")
-Command = TypeVar("Command", bound=Callable[..., Any])
 
-
-def with_operator_folder(command: Command) -> Command:
+def with_operator_folder[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --operator-dir and --cluster."""
     command = click.option(
         "--operator-dir",
@@ -58,7 +54,7 @@ def with_operator_folder(command: Command) -> Command:
     )(command)
 
 
-def with_socket(command: Command) -> Command:
+def with_socket[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --socket."""
     return click.option(
         "--socket",
@@ -75,12 +71,12 @@ def _remember_socket(ctx: click.Context, param: click.Parameter, value: str | No
     return value
 
 
-def with_yes(command: Command) -> Command:
+def with_yes[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --yes."""
     return click.option("--yes", "is_sure", is_flag=True, help="Skip confirmation.")(command)
 
 
-def exits_on_error(command: Callable[P, R]) -> Callable[P, R]:
+def exits_on_error[**P, R](command: Callable[P, R]) -> Callable[P, R]:
     """Turn expected errors into a one-line message and the matching exit code."""
 
     @functools.wraps(command)
@@ -96,7 +92,7 @@ def now_unix_seconds() -> int:
     return int(unix_seconds())
 
 
-def query_endpoint(ctx: click.Context, *, known: "AgentEndpoint | None" = None) -> "AgentEndpoint":
+def query_endpoint(ctx: click.Context, *, known: AgentEndpoint | None = None) -> AgentEndpoint:
     """Return the endpoint for read-only requests; `known` is the previous one."""
     if known is not None and known.socket_path is not None:
         return known  # unlike a dynamic port, a socket stays the same across a restart
@@ -105,7 +101,7 @@ def query_endpoint(ctx: click.Context, *, known: "AgentEndpoint | None" = None) 
         return exiting_endpoint(agent_locator(ctx).query(socket_option(ctx), known=url))
 
 
-def read_agent(ctx: click.Context, read: "Callable[[AgentEndpoint], R]") -> R:
+def read_agent[R](ctx: click.Context, read: Callable[[AgentEndpoint], R]) -> R:
     """Read a route that every agent serves over HTTP, where any refusal means another server."""
     from esnode.client import AgentRefused, AgentUnreachable
 
@@ -118,7 +114,7 @@ def read_agent(ctx: click.Context, read: "Callable[[AgentEndpoint], R]") -> R:
         fail(str(error), code=EXIT_UNREACHABLE)
 
 
-def control_endpoint(ctx: click.Context, socket_path: str | None = None) -> "AgentEndpoint":
+def control_endpoint(ctx: click.Context, socket_path: str | None = None) -> AgentEndpoint:
     """Return the endpoint for control requests."""
     with connecting():
         return exiting_endpoint(agent_locator(ctx).control(socket_path or socket_option(ctx)))

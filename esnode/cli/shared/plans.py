@@ -81,7 +81,7 @@ def print_result(line: str, *, as_json: bool, accepted: bool, **more: object) ->
     echo(json.dumps(document, indent=2) if as_json else line)
 
 
-def open_operator(ctx: click.Context, options: Mapping[str, Any]) -> "Operator":
+def open_operator(ctx: click.Context, options: Mapping[str, Any]) -> Operator:
     """Return the operator that --socket, --operator-dir and --cluster select."""
     from esnode.sdk.agent import Agent
     from esnode.sdk.operator import Operator
@@ -95,8 +95,8 @@ def open_operator(ctx: click.Context, options: Mapping[str, Any]) -> "Operator":
 
 
 def apply_plan(
-    operator: "Operator | Session",
-    plan: "Plan",
+    operator: Operator | Session,
+    plan: Plan,
     *,
     as_json: bool,
     wait_seconds: float = 0.0,
@@ -105,7 +105,7 @@ def apply_plan(
     on_interrupt: str = STILL_APPLIES,
     is_timeout_an_error: bool = True,
     prints_steps: bool = True,
-) -> "Outcome | None":
+) -> Outcome | None:
     """Apply a plan. Without `is_timeout_an_error`, a timeout after its last record returns None."""
     from esnode.sdk.base.plan import apply
 
@@ -137,7 +137,7 @@ def apply_plan(
         printer.end_line()
 
 
-def final_document(operator: "Operator", plan: "Plan", **options: Any) -> Mapping[str, Any]:
+def final_document(operator: Operator, plan: Plan, **options: Any) -> Mapping[str, Any]:
     """Apply a plan whose document says how far it got, even if it is incomplete."""
     try:
         return operator.apply(plan, **options).document

@@ -96,7 +96,7 @@ def connecting() -> Iterator[None]:
         fail(str(error), code=EXIT_UNREACHABLE)
 
 
-def exiting_endpoint(endpoint: "AgentEndpoint") -> "AgentEndpoint":
+def exiting_endpoint(endpoint: AgentEndpoint) -> AgentEndpoint:
     """Return an endpoint whose lost connection ends the command with exit code 3."""
     request = endpoint.relay
     stream = endpoint.relay_stream

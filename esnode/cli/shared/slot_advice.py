@@ -24,7 +24,7 @@ PATH = "/v1/power"
 SCHEMA = "esnode.power/"
 
 
-def fetch_slot_hint(endpoint: "AgentEndpoint", node: MemberIdentity) -> str:
+def fetch_slot_hint(endpoint: AgentEndpoint, node: MemberIdentity) -> str:
     """Return `slot_hint` for the agent's rack; empty if the request fails."""
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.client.routes import fetch
@@ -54,7 +54,7 @@ def fetch_slot_hint(endpoint: "AgentEndpoint", node: MemberIdentity) -> str:
                 if member["state"] in UNREACHABLE_STATES and not member.get("is_udp_blocked")
             }
         return slot_hint(power, node, failed)
-    except (AgentRefused, AgentUnreachable, KeyError, TypeError):
+    except AgentRefused, AgentUnreachable, KeyError, TypeError:
         return ""
 
 

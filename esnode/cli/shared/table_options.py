@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -10,10 +10,8 @@ from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.tables.filter import BadExpression
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
-
-def with_table_options(command: Command) -> Command:
+def with_table_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that select rows and columns."""
     for option in reversed(
         (

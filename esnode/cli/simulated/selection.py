@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -14,10 +13,8 @@ from esnode.drivers.simulated.store import Plan, Store, StoreFailed
 
 ALL = "all"
 
-Command = TypeVar("Command", bound=Callable[..., object])
 
-
-def path_option(command: Command) -> Command:
+def path_option[Command: Callable[..., object]](command: Command) -> Command:
     """Add --path."""
     return click.option(
         "--path",

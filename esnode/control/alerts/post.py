@@ -54,7 +54,7 @@ async def post(url: str, message: Message, timeout_seconds: float) -> Answer:
                     body += chunk
                     if len(body) >= _ANSWER_BYTES_MAX:
                         break
-    except (trio.TooSlowError, httpx.TimeoutException):
+    except trio.TooSlowError, httpx.TimeoutException:
         if response is None:
             return Answer("timed out")
     # The last two come from unusable proxy settings.
@@ -78,7 +78,7 @@ def retry_after_seconds(header: str) -> float:
     except ValueError:
         try:
             seconds = parsedate_to_datetime(header).timestamp() - unix_seconds()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return 0.0
     return min(seconds, RETRY_AFTER_SECONDS_MAX) if seconds > 0 else 0.0
 

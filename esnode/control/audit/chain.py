@@ -30,7 +30,7 @@ def read_line(line: bytes) -> dict[str, object] | None:
     """Decode a line, or return None if it is malformed."""
     try:
         record = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(record, dict) or not isinstance(record.get("previous"), str):
         return None

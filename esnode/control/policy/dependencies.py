@@ -38,9 +38,9 @@ class PolicyDependencies:
     """From 0 to 100, by GPU UUID."""
     emit: Callable[[str], None]
     """Publishes an event."""
-    scheduler: "SchedulerService | None" = None
+    scheduler: SchedulerService | None = None
     """The link to an external scheduler, if there is one."""
-    receivers: "list[Receiver] | None" = None
+    receivers: list[Receiver] | None = None
     """The alert receivers, if policies share them with cluster alerts."""
 
     @property

@@ -165,7 +165,7 @@ class PolicyEngine:
             return cluster.host.peer.roster.log.records
         try:
             is_member = is_node(folder) and not has_left(folder)
-        except (CredentialsError, OSError):
+        except CredentialsError, OSError:
             return None
         return None if is_member and cluster.error_code != "withdrawn" else ()
 

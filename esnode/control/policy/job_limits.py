@@ -67,7 +67,7 @@ class JobLimits:
         *,
         power: PowerController,
         jobs: WorkloadManager,
-        scheduler: "SchedulerService | None",
+        scheduler: SchedulerService | None,
         executor: ActionExecutor,
     ) -> None:
         self._is_enabled = is_enabled

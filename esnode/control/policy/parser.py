@@ -8,7 +8,7 @@ import difflib
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 import msgspec
 import yaml
@@ -33,8 +33,6 @@ from esnode.control.policy.conditions import (
     parse_condition,
 )
 from esnode.control.policy.selectors import parse_indices
-
-T = TypeVar("T")
 
 PROFILE_BYTES_MAX = 32 * 1024
 WINDOW_SECONDS = 30.0
@@ -243,7 +241,7 @@ class _Parameters:
                     raise _FieldError(f"{prefix}.{key}", f"{name} is given twice; keep one")
                 self.remaining[name] = (f"{prefix}.{key}", value)
 
-    def take(self, name: str, parse: Callable[[str], T], default: T | None = None) -> T:
+    def take[T](self, name: str, parse: Callable[[str], T], default: T | None = None) -> T:
         """Parse and remove a parameter. Without a default, it is required."""
         if name in self.remaining:
             return _parse(*self.remaining.pop(name), parse)
@@ -337,7 +335,7 @@ def _matchers(snake_case: schema.Matchers, camel_case: schema.Matchers) -> dict[
     return matchers
 
 
-def _parse(path: str, value: object, parse: Callable[[str], T]) -> T:
+def _parse[T](path: str, value: object, parse: Callable[[str], T]) -> T:
     """Parse a field's value, and add the field's path to any error."""
     try:
         return parse(str(value))

@@ -145,7 +145,7 @@ class PowerSearch:
                 return (yield from self._monitor(best))
         return Outdated.WORKLOAD
 
-    def _probe(self, watts: int) -> Generator[int, Measurement, None]:
+    def _probe(self, watts: int) -> Generator[int, Measurement]:
         """Measure a limit until it is clearly inside or outside the allowance."""
         yield from self._measure(watts, 1)
         # Give up after one window if the limit is too slow by twice the noise margin.
@@ -159,7 +159,7 @@ class PowerSearch:
                 return
             count *= 2
 
-    def _measure(self, watts: int, total: int) -> Generator[int, Measurement, None]:
+    def _measure(self, watts: int, total: int) -> Generator[int, Measurement]:
         """Measure a limit until it has `total` windows, counting earlier ones."""
         while len(self.windows.get(watts, ())) < total:
             measurement = yield watts

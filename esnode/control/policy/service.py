@@ -85,7 +85,7 @@ class PolicyService:
             if any(isinstance(item, OpaqueCommand) and item.kind == KIND for item in statements):
                 self._needed.set()
 
-    async def engine(self) -> "PolicyEngine":
+    async def engine(self) -> PolicyEngine:
         """Return the running engine, or raise `PolicyRefused`."""
         self._needed.set()
         with trio.move_on_after(LOAD_SECONDS):

@@ -50,7 +50,7 @@ class ServingReserves:
         *,
         power: PowerController,
         jobs: WorkloadManager,
-        scheduler: "SchedulerService | None",
+        scheduler: SchedulerService | None,
         executor: ActionExecutor,
     ) -> None:
         self._setting = setting
@@ -98,7 +98,7 @@ class ServingReserves:
         hardware.devices.draws.set_reserves(requests)
         hardware.devices.draws.set_short_holds(short_holds)
 
-    def _workloads(self, snapshot: Snapshot, servers: "Sequence[AppReading]") -> list[Workload]:
+    def _workloads(self, snapshot: Snapshot, servers: Sequence[AppReading]) -> list[Workload]:
         """Match the node's workloads with the servers, which include briefly silent ones."""
         # A server in a job without GPUs must not be taken for another workload's.
         jobs = [job for job in self._jobs.job_table.held(*LIVE_PHASES) if not job.gpus]

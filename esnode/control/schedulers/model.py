@@ -121,7 +121,7 @@ class Migration(Struct, frozen=True, kw_only=True):
         detail = f": {self.detail}" if self.detail else ""
         return f"migration {self.step}{detail} ({self.reason})"
 
-    def at(self, step: Step, detail: str = "", **times: float) -> "Migration":
+    def at(self, step: Step, detail: str = "", **times: float) -> Migration:
         """Return this migration at another step."""
         return structs.replace(self, step=step, detail=detail, **times)
 

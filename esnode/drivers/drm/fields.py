@@ -9,7 +9,6 @@ temporary, as during a reset.
 
 from collections.abc import Mapping
 from dataclasses import fields
-from typing import TypeVar
 
 from cluster.base.structs import replace
 from esnode.drivers.files import (
@@ -23,8 +22,6 @@ from esnode.drivers.files import (
 from esnode.drivers.hwmon import MAX_POWER_WATTS, read_millidegrees
 from esnode.model.readings.gpu import GpuReading
 from esnode.model.readings.host import Absence
-
-Number = TypeVar("Number", int, float)
 
 _NVIDIA_ONLY = (
     "performance_state",
@@ -93,7 +90,7 @@ class SysfsFieldReader:
         value = self._known(what, read_number(path, parse_whole, self.read))
         return None if value is None else value * factor
 
-    def _known(self, what: str, value: Number | Unreadable) -> Number | None:
+    def _known[Number: (int, float)](self, what: str, value: Number | Unreadable) -> Number | None:
         if isinstance(value, Unreadable):
             self.mark_absent(what, value.reason, is_passing=value.is_passing)
             return None

@@ -13,7 +13,6 @@ maximum, because that is the only bound that holds. The setter then never writes
 import math
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from cluster.base.structs import replace
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
@@ -26,8 +25,6 @@ from esnode.model.readings.gpu import GpuIdentity
 from esnode.model.readings.gpu_capabilities import LimitControl
 from esnode.model.readings.host import Absence
 from esnode.model.readings.limits import EnforcedLimit, LimitRange, round_up
-
-_Answer = TypeVar("_Answer")
 
 
 class GpuLimits:
@@ -129,7 +126,7 @@ class GpuLimits:
         """Switch persistence mode. Raises `PersistenceRefused` or `DeviceFault`."""
         self._ask(device, lambda gpu: set_persistence_mode(self._driver, gpu, is_on))
 
-    def _ask(self, device: str, call: Callable[[GpuIdentity], _Answer]) -> _Answer:
+    def _ask[Answer](self, device: str, call: Callable[[GpuIdentity], Answer]) -> Answer:
         """Call the driver for one GPU, reopening the session if necessary."""
         gpu = self._gpus.get(device)
         if gpu is not None:

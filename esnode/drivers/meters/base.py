@@ -52,7 +52,7 @@ def number_of(raw: object) -> float | None:
     """Convert a number or numeric text; None for anything else, NaN and infinity."""
     try:
         number = float(raw) if isinstance(raw, int | float | str | bytes) else math.nan
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return number if math.isfinite(number) else None
 

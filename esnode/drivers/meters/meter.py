@@ -8,7 +8,6 @@ import contextlib
 import math
 import threading
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import trio
 
@@ -24,8 +23,6 @@ from esnode.model.readings.meters import MeterStatus, Point
 
 POLL_TIMEOUTS = 5
 """A poll makes several requests, and is abandoned after this many times their timeout."""
-
-_Result = TypeVar("_Result")
 
 
 def make_client(spec: specs.MeterSpec) -> Client:
@@ -191,7 +188,7 @@ class NetworkMeter:
                 return MeterError(MeterState.INVALID, f"{message}; report this as a bug")
 
 
-async def _in_thread(poll: Callable[[], _Result]) -> _Result:
+async def _in_thread[Result](poll: Callable[[], Result]) -> Result:
     """Use a private limiter, so that hung meters cannot exhaust the shared thread pool."""
     return await trio.to_thread.run_sync(
         poll, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1)

@@ -187,7 +187,7 @@ class MqttClient:
 def _decode(payload: bytes | bytearray) -> object:
     try:
         return json.loads(payload) if len(payload) <= PAYLOAD_BYTES_MAX else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

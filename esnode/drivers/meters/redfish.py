@@ -147,5 +147,5 @@ def _decode(response: httpx.Response) -> object:
             raise MeterError(MeterState.INVALID, "the response is larger than 1 MiB")
     try:
         return json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise MeterError(MeterState.INVALID, "the response is not JSON") from None

@@ -51,7 +51,7 @@ class SnmpClient:
         except snmp.SnmpAuthError:
             advice = "check username, auth_password, priv_password and their protocols"
             raise MeterError(MeterState.DENIED, f"authentication failed; {advice}") from None
-        except (TimeoutError, BlockingIOError):
+        except TimeoutError, BlockingIOError:
             key = "priv_password" if self._options.version == "3" else "community"
             advice = f"check the target, the {key} and the device's access list"
             raise MeterError(MeterState.UNREACHABLE, f"no response; {advice}") from None

@@ -11,7 +11,6 @@ into the host's address space. SM stands for streaming multiprocessor, the GPU's
 """
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 import pynvml
 
@@ -32,7 +31,6 @@ _NANO = 1_000_000_000
 _CELSIUS_MAX = 150
 """Far above any shutdown temperature. A sensor that is not powered can read 255 or 511."""
 
-_Number = TypeVar("_Number", int, float)
 
 _POWER_FIELDS = ("power_average_watts", "power_instant_watts")
 _DRAW_FIELDS: dict[str, FieldId] = {
@@ -300,9 +298,9 @@ def take_core_temperature(fields: NvmlFieldReader) -> int | None:
     return _plausible_celsius(what, _take_reported_temperature(fields), fields)
 
 
-def _plausible_celsius(
-    what: str, celsius: _Number | None, fields: NvmlFieldReader
-) -> _Number | None:
+def _plausible_celsius[Number: (int, float)](
+    what: str, celsius: Number | None, fields: NvmlFieldReader
+) -> Number | None:
     if celsius is None or celsius <= _CELSIUS_MAX:
         return fields.without_zero(what, celsius)
     fields.mark_absent(what, f"NVML reports {celsius:g} degrees Celsius, which is impossible")

@@ -65,7 +65,7 @@ _INVENTORY_SECONDS = 30.0
 class _Lease:
     """A session and its number of running calls."""
 
-    session: "Session"
+    session: Session
     calls: int = 0
     """The number of calls that are running."""
     is_closing: bool = False
@@ -339,7 +339,7 @@ class NvmlDriver:
                 self._gate.notify_all()
 
     @contextmanager
-    def _calling(self, what: str) -> Iterator["Session"]:
+    def _calling(self, what: str) -> Iterator[Session]:
         """Track a running call and convert `DeviceGone` to `DeviceFault`."""
         with self._gate:
             if not self._gate.wait_for(lambda: not self._is_reopening, _REOPEN_WAIT_SECONDS):

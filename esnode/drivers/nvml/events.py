@@ -124,7 +124,7 @@ class EventSet:
             return known
         try:
             return pynvml.nvmlDeviceGetUUID(handle)
-        except (pynvml.NVMLError, ValueError):
+        except pynvml.NVMLError, ValueError:
             return ""
 
 

@@ -11,7 +11,7 @@ A *field value* is a value that NVML identifies by number. One call can read man
 from collections.abc import Callable, Sequence
 from ctypes import Array, Structure
 from time import perf_counter
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 import pynvml
 
@@ -29,8 +29,6 @@ NOT_SUPPORTED can be temporary (during a reset, or after days on some models).
 _MILLI = 1000
 _HERTZ_PER_MEGAHERTZ = 1e6
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 Values = dict[str, Any]
 """`GpuReading` fields by name, collected so that the large object is built only once."""
@@ -91,13 +89,13 @@ class NvmlFieldReader:
         self._unsupported = unsupported
         unsupported.start_read()
 
-    def of_parts(self) -> "NvmlFieldReader":
+    def of_parts(self) -> NvmlFieldReader:
         """Return an uncached reader for MIG instances or peers, whose support may differ."""
         parts = NvmlFieldReader(self.handle, _NeverSkipped())
         parts.absent = self.absent
         return parts
 
-    def take(
+    def take[**P, T](
         self,
         what: str,
         function: Callable[P, T],
@@ -126,7 +124,7 @@ class NvmlFieldReader:
             NVML_CALLS.record(started)
         return None
 
-    def take_newest(
+    def take_newest[T](
         self, what: str, functions: Sequence[Callable[..., T]], *arguments: object
     ) -> T | None:
         """Like `take`, with the first of a function's versions that the library has."""
@@ -194,7 +192,7 @@ class NvmlFieldReader:
         """Record a missing value."""
         self.absent.append(Absence(what=what, reason=reason, is_passing=is_passing))
 
-    def without_zero(self, what: str, value: T | None) -> T | None:
+    def without_zero[T](self, what: str, value: T | None) -> T | None:
         """Drop a 0, with which some devices answer for a sensor or a limit that they lack."""
         if value != 0:
             return value

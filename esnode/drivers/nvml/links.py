@@ -8,7 +8,6 @@ rarely change and are cached. Values are named ``links.NAME.LINK``, such as ``li
 
 from collections.abc import Callable
 from dataclasses import field
-from typing import TypeVar
 
 import pynvml
 
@@ -20,7 +19,6 @@ from esnode.model.readings.host import Absence
 FACTS_READS = 60
 """Number of reads for which a link's version and peer are cached."""
 
-T = TypeVar("T")
 
 _MEGA = 1_000_000
 _KIBIBYTE = 1024
@@ -162,7 +160,7 @@ def _wanted_fields(count: int) -> dict[str, FieldId]:
 def _read_facts(fields: NvmlFieldReader, link: int) -> GpuLink:
     """Read a link's static fields, which may be missing while it is down."""
 
-    def take(what: str, function: Callable[[pynvml.c_nvmlDevice_t, int], T]) -> T | None:
+    def take[T](what: str, function: Callable[[pynvml.c_nvmlDevice_t, int], T]) -> T | None:
         return fields.take(f"links.{what}.{link}", function, fields.handle, link)
 
     version = take("version", pynvml.nvmlDeviceGetNvLinkVersion)

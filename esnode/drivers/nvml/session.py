@@ -11,7 +11,6 @@ from dataclasses import field
 from functools import partial
 from math import inf
 from time import perf_counter
-from typing import TypeVar
 
 import pynvml
 
@@ -97,7 +96,6 @@ _SLOW_DRIVER = Absence(
     is_passing=True,
 )
 
-T = TypeVar("T")
 
 Counted = Callable[[], AbstractContextManager[None]]
 """Keeps the session from being closed while a call is under way."""
@@ -126,7 +124,7 @@ class Device:
     """Whether the latest read since the last discovery has succeeded."""
 
 
-def open_session(module_version: Callable[[], str | None]) -> "Session":
+def open_session(module_version: Callable[[], str | None]) -> Session:
     """Initialize NVML. `module_version` supplies the kernel module version for errors.
 
     Raises:
@@ -558,7 +556,7 @@ def _shows_use(values: Values) -> bool:
     return used_bytes is None or used_bytes > _UNUSED_BYTES_MAX or values["utilization_ratio"] != 0
 
 
-def _call(function: Callable[..., T], *arguments: object) -> T:
+def _call[T](function: Callable[..., T], *arguments: object) -> T:
     started = perf_counter()
     try:
         return function(*arguments)
@@ -566,11 +564,11 @@ def _call(function: Callable[..., T], *arguments: object) -> T:
         NVML_CALLS.record(started)
 
 
-def _try_call(function: Callable[[], T]) -> T | None:
+def _try_call[T](function: Callable[[], T]) -> T | None:
     """Call an optional NVML function, returning None on failure."""
     try:
         return function()
-    except (pynvml.NVMLError, ValueError):
+    except pynvml.NVMLError, ValueError:
         return None
 
 

@@ -2,14 +2,12 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from esnode.drivers.files import read_text
 from esnode.drivers.pci import device_folder
 from esnode.model.readings.gpu import EVERYTHING, GpuIdentity, GpuReading
 from esnode.model.readings.host import Absence
-
-T = TypeVar("T")
 
 SUSPENDED = Absence(
     what=EVERYTHING, reason="the GPU is suspended and reading it would wake it", is_passing=True
@@ -37,7 +35,7 @@ class SuspendedGpus:
         folder = device_folder(self._sysfs, gpu.pci_bus_id)
         return read_text(f"{folder}/power/runtime_status") == "suspended\n"
 
-    def ask(
+    def ask[T](
         self, gpu: GpuIdentity, kind: str, read: Callable[[], T], reduce: Callable[[T], T]
     ) -> T:
         """Return `read()`, or for a suspended GPU what `reduce` keeps of its last answer."""

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping
-from typing import TypeVar, cast
+from typing import cast
 
 import msgspec
 
@@ -12,8 +12,6 @@ from esnode.drivers.simulated.machine import EVENT_NAMES, Event, Machine
 
 FORMAT_VERSION = 1
 """Covers state and history. Readers reject other versions."""
-
-Value = TypeVar("Value")
 
 
 class Undecodable(ValueError):
@@ -123,7 +121,7 @@ def _plain(value: object) -> object:
     return json.loads(json.dumps(value, default=msgspec.to_builtins))
 
 
-def _decode(kind: type[Value], value: object, where: str) -> Value:
+def _decode[Value](kind: type[Value], value: object, where: str) -> Value:
     try:
         decoded = convert(value, kind, Undecodable)
     except Undecodable as error:

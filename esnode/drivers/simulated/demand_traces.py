@@ -90,7 +90,7 @@ def _parse(lines: Iterator[list[str]]) -> DemandTrace:
             raise BadDocument(f"has {len(cells) + 1} columns; the header has {len(names) + 1}")
         seconds.append(_number(at, "seconds", 1e11))
         _check_spacing(seconds)
-        rows.append(tuple(map(_number, cells, names)))
+        rows.append(tuple(map(_number, cells, names, strict=False)))
     if len(rows) < 2:
         raise BadDocument("at least two rows must follow the header")
     return DemandTrace(columns=columns, seconds=tuple(seconds), rows=tuple(rows))

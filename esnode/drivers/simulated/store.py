@@ -223,7 +223,7 @@ class Store:
         """Make the machine from its history alone."""
         try:
             return self._replay(None, 0, 0)
-        except (NoMachine, FileNotFoundError):
+        except NoMachine, FileNotFoundError:
             if not self.path.exists():
                 raise self._no_machine() from None
             reason = "holds no change"

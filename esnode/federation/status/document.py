@@ -90,7 +90,7 @@ class ReportedNodeState:
 class ClusterSnapshot:
     """A point-in-time snapshot of this agent's cluster knowledge."""
 
-    view: "PeerView"
+    view: PeerView
     own: NodeIdentity
     cluster_name: str
     address: str

@@ -173,7 +173,7 @@ def quantity(
 
 
 def member_row(
-    member: "MemberView",
+    member: MemberView,
     *,
     state: NodeState | None,
     state_age_seconds: float | None,

@@ -51,7 +51,7 @@ async def collect_report(
     *,
     removed: Mapping[NodeId, tuple[str, int]] | None = None,
     roster: Sequence[PeerNode] = (),
-) -> "Report":
+) -> Report:
     """Query all nodes. A node that fails on any page is left out entirely, and named.
 
     `removed` has the name and removal time of former members, whose usage left with them. `roster`

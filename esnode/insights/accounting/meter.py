@@ -78,16 +78,16 @@ class MeterContext(NamedTuple):
     """Where the equal split's cap lies between the node's lowest (0) and highest (1) cap."""
     limit_source: Callable[[str], str] = lambda uuid: "rack"
     """Returns what set a GPU's power limit, such as `rack` or `policy`."""
-    curve_of: "Callable[[Job], PowerCurve | None]" = lambda job: None
+    curve_of: Callable[[Job], PowerCurve | None] = lambda job: None
     optimizer_joules: Mapping[tuple[str, str], float] = {}
     """The energy that the efficiency optimizer has saved so far, by `Workload.key`."""
     own_limit: Callable[[str], int | None] = lambda uuid: None
     """Returns the power limit in watts that the job on a GPU has asked for."""
     site_curve: Points = ()
     """The site's curve, for workloads that have none of their own."""
-    own_curve_of: "Callable[[Workload, Sequence[GpuReading]], OwnCurve | None] | None" = None
+    own_curve_of: Callable[[Workload, Sequence[GpuReading]], OwnCurve | None] | None = None
     """Returns a workload's learned curve. Overrides `curve_of`, and covers Slurm jobs and pods."""
-    known_jobs: "Callable[[], Iterable[Job]]" = tuple
+    known_jobs: Callable[[], Iterable[Job]] = tuple
     """Returns the jobs in this node's journal, including those that have ended."""
 
 

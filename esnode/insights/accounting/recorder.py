@@ -9,7 +9,6 @@ period whose usage is known to be missing; reports that overlap that period say 
 import copy
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -37,7 +36,6 @@ from esnode.model.readings.snapshot import Snapshot
 from esnode.power.forecast.uncapped_draw import UncappedDraws
 
 log = structlog.get_logger("esnode.accounting")
-_T = TypeVar("_T")
 
 _WRITE_SECONDS = 60.0
 _CHECK_SECONDS = 5.0
@@ -377,7 +375,7 @@ class UsageRecorder:
             return consumer
         return consumer._replace(user=self._names.get(consumer.user, consumer.user))
 
-    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         try:
             return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
         except UsageLost as error:

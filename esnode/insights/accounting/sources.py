@@ -46,7 +46,7 @@ class UsageSources:
         power: PowerController,
         policies: PolicyService,
         curves: LearnedCurves,
-        scheduler: "SchedulerService | None",
+        scheduler: SchedulerService | None,
     ) -> None:
         self._config = config
         self._jobs = jobs

@@ -71,7 +71,7 @@ class Usage(msgspec.Struct, omit_defaults=True):
     charged_seconds: float = 0.0
     """The part of `gpu_seconds` that `charge` covers, or that is free."""
 
-    def add(self, other: "Usage") -> None:
+    def add(self, other: Usage) -> None:
         """Add another record to this one."""
         for name, value in zip(FIELDS, msgspec.structs.astuple(other), strict=True):
             if value:

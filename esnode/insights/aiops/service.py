@@ -56,7 +56,7 @@ class AiopsDependencies:
     hardware_events: EventWatch
     timeline: ClusterEvents
     peers: ClusterPeers
-    pods: "PodWatch | None"
+    pods: PodWatch | None
 
 
 class AiopsService:

@@ -111,7 +111,7 @@ def unpack(blob: bytes) -> Sequence[float]:
     """Reverse `pack`. A blob that fails its checksum has no values, and so becomes a gap."""
     try:
         return array("d", zlib.decompress(blob))
-    except (zlib.error, TypeError, ValueError):
+    except zlib.error, TypeError, ValueError:
         return ()
 
 

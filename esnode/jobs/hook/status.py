@@ -136,7 +136,7 @@ def parse_status(content: bytes) -> HookStatus | None:
             is_first_rank=fields.get("is_first_rank") is not False,
             can_await_stop=fields.get("can_await_stop") is True,
         )
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -51,7 +51,7 @@ def parse_report(content: bytes) -> StepReport | None:
     """Return the report in a message; None if it is malformed."""
     try:
         report = msgspec.json.decode(content, type=StepReport)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
     return report if report.schema == formats.STEPS_SCHEMA else None
 

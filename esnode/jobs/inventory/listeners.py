@@ -23,5 +23,5 @@ def listening_pids(url: str) -> list[int]:
             and connection.laddr.port == port
             and connection.pid
         ]
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return []

@@ -219,7 +219,7 @@ def _restored_usage(job: Job, stored: Mapping[str, Any]) -> UsageAccumulator:
             gpu_use=_gpu_use_of(stored.get("gpu_use")),
             served=_served_of(stored.get("served")),
         )
-    except (KeyError, TypeError, ValueError, AttributeError, ArithmeticError):
+    except KeyError, TypeError, ValueError, AttributeError, ArithmeticError:
         return UsageAccumulator()
 
 

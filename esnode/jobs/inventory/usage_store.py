@@ -50,5 +50,5 @@ def _write(path: Path, usage: dict[str, Any]) -> None:
 def _read(path: Path) -> dict[str, Any] | None:
     try:
         return parse_object(path.read_bytes(), ValueError)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

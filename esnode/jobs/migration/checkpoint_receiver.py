@@ -112,7 +112,7 @@ def owner_id_of(owner: JobOwner) -> int | None:
 
 @dataclass(slots=True, eq=False)
 class _Transfer:
-    pull: "CheckpointDownload"
+    pull: CheckpointDownload
     manifest_bytes: int
     error: str = ""
     """The transfer error; empty while in progress."""
@@ -265,7 +265,7 @@ class CheckpointReceiver:
             del self._transfers[stage.digest]
         self._mark_in_use(stage.digest)
 
-    async def _download(self, download: "CheckpointDownload", stage: Stage) -> None:
+    async def _download(self, download: CheckpointDownload, stage: Stage) -> None:
         job = self.kept_job(JobId(stage.job))
         if job is None or job.spec is None:
             raise CheckpointRefused("the job no longer has a reservation on the destination")

@@ -23,7 +23,7 @@ class MigrationCounters:
     downtime_seconds: float = 0.0
     """Time from job stop to the destination's acknowledgement."""
 
-    def add(self, trip: "OutboundMigration") -> None:
+    def add(self, trip: OutboundMigration) -> None:
         """Count a finished migration."""
         departure = trip.departure
         assert departure.outcome is not None

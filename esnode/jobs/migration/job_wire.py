@@ -185,7 +185,7 @@ def decode_job(data: bytes) -> MigratingJob:
             history=_history(document["history"]) if "history" in document else None,
             versions=_versions(document.get("versions", {})),
         )
-    except (ValueError, KeyError, TypeError, ArithmeticError, RecursionError):
+    except ValueError, KeyError, TypeError, ArithmeticError, RecursionError:
         raise Malformed("malformed job") from None
     except SpecRefused as refused:
         raise Malformed(f"the destination rejects the job spec: {refused}") from None
@@ -200,7 +200,7 @@ def decode_owner(data: bytes) -> Owner:
     """Decode the job owner of a capacity request. Raises `Malformed`."""
     try:
         document = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         document = None
     match document:
         case [int(), int() as uid, str() as user, *_]:

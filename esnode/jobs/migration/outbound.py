@@ -85,16 +85,16 @@ class MigrationDependencies:
     peers: PeerAccess
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
-    checkpoint_of: "CheckpointProvider"
+    checkpoint_of: CheckpointProvider
     """Checks and offers the job's checkpoint."""
-    notify: Callable[["OutboundMigration", str], None]
+    notify: Callable[[OutboundMigration, str], None]
     """Called with a message at every step."""
 
 
 class CheckpointProvider:
     """Provides a stopped job's checkpoint; this base class provides none."""
 
-    async def __call__(self, trip: "OutboundMigration") -> Checkpoint | None:
+    async def __call__(self, trip: OutboundMigration) -> Checkpoint | None:
         """Return the checkpoint to transfer, if any. Raises `NoCheckpoint`."""
         return None
 
@@ -109,7 +109,7 @@ class CheckpointProvider:
         """Estimate the size of the checkpoint to transfer; None if unknown."""
         return 0
 
-    async def finish(self, trip: "OutboundMigration") -> None:
+    async def finish(self, trip: OutboundMigration) -> None:
         """Withdraw the offer of a finished migration, and release the copied files."""
 
 
@@ -124,7 +124,7 @@ class OutboundMigration:
     """
 
     deps: MigrationDependencies
-    departure: "MigrationSource"
+    departure: MigrationSource
     cause: str
     """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
     by: str = BY
@@ -186,7 +186,7 @@ class OutboundMigration:
         return self.deps.peers.name_of(self.departure.plan.to)
 
     @property
-    def local_runner(self) -> "JobRunner | None":
+    def local_runner(self) -> JobRunner | None:
         """The job's runner on this node, while the job is live here."""
         return self.deps.work.runners.get(self.job)
 

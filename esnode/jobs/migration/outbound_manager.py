@@ -305,7 +305,7 @@ class OutboundManager:
         if job.phase is Phase.HANDED:
             migration.down_since_unix_seconds = job.ended_unix_seconds
 
-    def _begin(self, departure: "MigrationSource", by: str, cause: str) -> OutboundMigration:
+    def _begin(self, departure: MigrationSource, by: str, cause: str) -> OutboundMigration:
         assert self._nursery is not None
         deps = MigrationDependencies(
             work=self.work,

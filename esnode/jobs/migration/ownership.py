@@ -162,7 +162,7 @@ def handed_record(
     )
 
 
-def departure_of(job: Job, *, now_unix_seconds: float) -> "MigrationSource | None":
+def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None:
     """Rebuild a migration interrupted by an agent restart, if there is one.
 
     Raises:
@@ -200,7 +200,7 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> "MigrationSource | Non
             work=encode_job(job, now_unix_seconds),
             stop_seconds=STOP_SECONDS,
         )
-    except (JobTooLarge, ValueError):
+    except JobTooLarge, ValueError:
         return None  # the job stops and is requeued locally
     return MigrationSource(plan)
 

@@ -95,7 +95,7 @@ async def _exchange(process: trio.Process, request: dict[str, object]) -> ProbeR
             if output.endswith(b"\n") or len(output) > REPLY_BYTES_MAX:
                 break
         return msgspec.json.decode(output, type=ProbeReply)
-    except (trio.BrokenResourceError, msgspec.DecodeError):
+    except trio.BrokenResourceError, msgspec.DecodeError:
         return ProbeReply(error="was not checked, because the checking process failed; try again")
 
 

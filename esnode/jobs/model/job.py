@@ -139,7 +139,7 @@ class Job:
             has_oom_kill=self.has_oom_kill,
         )
 
-    def with_port(self, port: int | None) -> "Job":
+    def with_port(self, port: int | None) -> Job:
         """Return the job with its attempt's port in the URLs that stand for that port."""
         spec = self.spec
         if not (port and spec and (lacks_port(spec.engine_url) or lacks_port(spec.metrics_url))):
@@ -151,14 +151,14 @@ class Job:
         )
         return replace(self, spec=spec)
 
-    def without_variables(self) -> "Job":
+    def without_variables(self) -> Job:
         """Return the job with a digest in place of its variables."""
         if self.spec is None or not has_variables(self.spec):
             return self
         digest = variables_digest(dict(self.spec.environment))
         return replace(self, spec=without_variables(self.spec), variables_digest=digest)
 
-    def archived(self) -> "Job":
+    def archived(self) -> Job:
         """Return a finished job as a mere entry of the job list, which can never start again."""
         return replace(self.without_variables(), is_final=True)
 

@@ -55,7 +55,7 @@ def project_of(text: str) -> Project | None:
     try:
         document = json.loads(text[:_CHARACTERS_MAX])
         project = Project(*(document[field] for field in Project._fields))
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return None
     if tuple(map(type, project)) != (str, str, bool, bool, str):
         return None

@@ -355,7 +355,7 @@ def decode_record(data: bytes) -> AnyRecord:
     try:
         document = json.loads(data)
         kind = _KINDS[document.pop("kind")]
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise BadRecord("a record that this version does not know") from None
     if kind is Settled and "priority" in document:
         kind = Reprioritized

@@ -34,7 +34,7 @@ class RetentionClock:
 
     def at(
         self, now: float, over: Iterable[JobId], elapsed_seconds: float | None = None
-    ) -> "RetentionClock":
+    ) -> RetentionClock:
         """Advance to `now`; `over` lists the finished jobs.
 
         Without `elapsed_seconds`, the wall clock is trusted for steps of up to a day.

@@ -12,7 +12,7 @@ repeated ownership transfer, or a decreasing epoch.
 import json
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, fields
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster.base.structs import replace
 from esnode.jobs.model.checkpoint_evidence import CheckpointEvidence
@@ -53,8 +53,6 @@ from esnode.jobs.model.submitted_files import with_file_variables
 from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX
 from esnode.jobs.model.variables import has_variables
 from esnode.model.job_states import LIVE_PHASES, OWNED_PHASES, Phase
-
-T = TypeVar("T", Job, Owner, StopRequested, CheckpointEvidence, GpuUseTotals)
 
 
 class JobTable:
@@ -483,7 +481,9 @@ def state_of(job: Job) -> str:
     return json.dumps(document, separators=(",", ":"))
 
 
-def _build(kind: type[T], values: dict[str, Any]) -> T:
+def _build[T: (Job, Owner, StopRequested, CheckpointEvidence, GpuUseTotals)](
+    kind: type[T], values: dict[str, Any]
+) -> T:
     """Build a dataclass, ignoring fields added by later versions."""
     known = {definition.name for definition in fields(kind)}
     return kind(**{name: value for name, value in values.items() if name in known})

@@ -22,6 +22,6 @@ def unpack(text: str, checksum: str) -> bytes | None:
     """Undo `pack`; None if the text is empty, or is not the script with this checksum."""
     try:
         content = zlib.decompressobj().decompress(binascii.a2b_base64(text), FILE_BYTES_MAX)
-    except (ValueError, zlib.error):
+    except ValueError, zlib.error:
         return None
     return content if text and checksum_of(content) == checksum else None

@@ -56,7 +56,7 @@ def _restore_field(spec: JobSpec, variable: str, key: SpecKey) -> JobSpec:
         value = key.parse(text)
         changes: dict[str, Any] = {key.attribute: value, "environment": tuple(environment.items())}
         restored = spec_of(document_of(replace(spec, **changes)), keeps_unknown_fields=True)
-    except (BadValue, SpecRefused):
+    except BadValue, SpecRefused:
         return spec
     return restored if _variable_text(key, value) == text else spec
 

@@ -65,7 +65,7 @@ class PreemptionRequest:
     leaving_job: Job | None = None
     """The job that benefits, if it is not queued here but still runs on GPUs that it must leave."""
 
-    def pending_reason(self, leave: "JobActionPermit") -> str:
+    def pending_reason(self, leave: JobActionPermit) -> str:
         """Return the pending reason shown for the queued job."""
         permit = leave
         if permit.ticket:

@@ -287,7 +287,7 @@ def use_of(paths: Sequence[Path]) -> CgroupUse:
 def _read(path: Path | str) -> str:
     try:
         return _content(path).strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

@@ -453,7 +453,7 @@ class Checkpointer:
     def _load(self) -> _Request | None:
         try:
             request = msgspec.json.decode((self._folder / REQUEST_FILE).read_bytes(), type=_Request)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
         is_current = (request.epoch, request.attempt) == (self._job.epoch, self._job.attempt)
         return request if is_current else None

@@ -59,7 +59,7 @@ def has_entries(path: Path | str) -> bool:
     try:
         with os.scandir(path) as entries:
             return any(entries)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except OSError:
         return True

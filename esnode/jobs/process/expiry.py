@@ -9,7 +9,6 @@ import json
 from collections.abc import Callable, Container, Sequence
 from math import inf, isfinite
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -23,8 +22,6 @@ from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import JobExpired
 from esnode.jobs.model.retention import RetentionClock, expiry_records, is_finished
 from esnode.jobs.process.ended_folders import clear_launch_files, jobs_with_files
-
-T = TypeVar("T")
 
 PURGE_SECONDS = 3600.0
 """The shortest time between two rewrites of the journal that only remove variables."""
@@ -89,7 +86,7 @@ async def _expire(journal: JobJournal, due: Sequence[JobExpired]) -> set[JobId]:
     return {job for job in jobs if table.get(job) is None}
 
 
-async def _in_thread(call: Callable[..., T], *arguments: object) -> T:
+async def _in_thread[T](call: Callable[..., T], *arguments: object) -> T:
     return await trio.to_thread.run_sync(
         call, *arguments, abandon_on_cancel=True, limiter=thread_pool(__name__)
     )

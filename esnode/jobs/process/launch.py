@@ -279,7 +279,7 @@ def _kept_output_name(job: Job, spec: JobSpec) -> str:
     return f"{spec.name}-{job.id}{suffix}.log"
 
 
-def training_hook(job: Job, folder: Path) -> "TrainingHook":
+def training_hook(job: Job, folder: Path) -> TrainingHook:
     """Return the hook of an instrumented job."""
     from esnode.jobs.process.training_hook import TrainingHook
 

@@ -270,7 +270,7 @@ def is_locked(path: Path) -> bool:
     """Return whether a supervisor holds the job's lock. Raises `OSError`."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     try:
         system.lock_file(descriptor, is_shared=True)

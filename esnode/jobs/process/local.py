@@ -395,7 +395,7 @@ class LocalProcesses:
         """
         return self._checkpointer(job).refresh(self._state(job))
 
-    def _checkpointer(self, job: Job) -> "Checkpointer":
+    def _checkpointer(self, job: Job) -> Checkpointer:
         from esnode.jobs.process.checkpointing import Checkpointer
 
         key = job.id, job.attempt, job.started_unix_seconds

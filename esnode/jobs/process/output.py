@@ -143,7 +143,7 @@ def _open_kept(record: Mapping[str, Any], owner: Owner | None, stack: ExitStack)
         except PermissionError:  # NFS may deny root
             with file_access_as(owner):
                 descriptor = os.open(path, flags)
-    except (OSError, ValueError, FolderHung):
+    except OSError, ValueError, FolderHung:
         return None
     stack.callback(os.close, descriptor)
     status = os.fstat(descriptor)
@@ -166,7 +166,7 @@ def last_epoch(folder: Path) -> int:
     """Return the epoch in which the job last started on this node; 0 if it never did."""
     try:
         return int((folder / "fence").read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -48,7 +48,7 @@ def describe_process(pid: int, proc: Path = PROC) -> ProcessAttributes | None:
         parent = int(fields[1])
         session = int(fields[3])
         terminal = int(fields[4])
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
     executable = None
     with contextlib.suppress(OSError):

@@ -41,7 +41,7 @@ def start_ticks(pid: int, proc: Path = PROC) -> int | None:
     except OSError as error:
         _raise_if_exhausted(error)
         return None
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
 
 
@@ -64,7 +64,7 @@ def send(pid: int, ticks: int, number: signal.Signals) -> bool:
     """
     try:
         descriptor = pidfd_open(pid)
-    except (OSError, OverflowError):  # no process has such a number
+    except OSError, OverflowError:  # no process has such a number
         return False
     try:
         if start_ticks(pid) != ticks:

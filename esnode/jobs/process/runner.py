@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 from math import inf
-from typing import TypeVar
 
 import structlog
 import trio
@@ -73,8 +72,6 @@ _SHUTDOWN_SAVE_SECONDS = 100.0
 """At a shutdown, the stop signal is sent after this long at the latest."""
 
 _NO_SAVE_IN_TIME = "no checkpoint within checkpoint.timeout"
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -546,7 +543,7 @@ class JobRunner:
         main = () if status.main_pid is None else (status.main_pid,)
         self._pids = (*status.pids, *main) or self._pids
 
-    async def _in_thread(self, call: Callable[[], T]) -> T:
+    async def _in_thread[T](self, call: Callable[[], T]) -> T:
         """Call the adapter in a thread, so that a hang blocks only this job."""
         return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._limiter)
 

@@ -37,7 +37,7 @@ class ShellHold(msgspec.Struct, frozen=True, kw_only=True):
     awaits_stop: bool = False
     """The hook's trainings wait for their stop signal after the save."""
 
-    def joined(self, other: "ShellHold") -> "ShellHold":
+    def joined(self, other: ShellHold) -> ShellHold:
         """Return a hold that covers the processes of both."""
         return ShellHold(
             shells=tuple(dict.fromkeys((*self.shells, *other.shells))),
@@ -129,7 +129,7 @@ def _zombie_exit_code(pid: int, ticks: int) -> int | None:
         return None
     try:
         return os.waitstatus_to_exitcode(int(fields[_WAIT_STATUS]))
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
 
 

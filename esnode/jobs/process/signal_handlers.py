@@ -30,7 +30,7 @@ class JobProcess:
     """The pid in the process's own PID namespace."""
     start_ticks: int
     handled: frozenset[int]
-    children: tuple["JobProcess", ...]
+    children: tuple[JobProcess, ...]
 
 
 def process_tree(supervisor_pid: int) -> tuple[JobProcess, ...]:

@@ -151,7 +151,7 @@ class OnSimulatedGpus:
                         memory_bytes=sum(used for _, used in processes) or None,
                         sharers=processes,
                     )
-                except (DriverUnavailable, ValueError):
+                except DriverUnavailable, ValueError:
                     continue  # retried on the next poll
                 self._sharers[uuid] = sharers
                 self._load_jobs[uuid] = job.id
@@ -180,6 +180,6 @@ class OnSimulatedGpus:
             self._hardware.set_load(
                 uuid, ratio, kind, owner_pid=owner_pid, memory_bytes=memory_bytes
             )
-        except (DriverUnavailable, ValueError):
+        except DriverUnavailable, ValueError:
             return False  # retried on the next poll
         return True

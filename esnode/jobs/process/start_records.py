@@ -15,5 +15,5 @@ def read_start_record(path: Path) -> list[str] | None:
     try:
         with open(os.open(path, os.O_RDONLY | system.NONBLOCK | system.NOFOLLOW), "rb") as file:
             return msgspec.json.decode(file.read(_BYTES_MAX), type=list[str])
-    except (OSError, TypeError, msgspec.DecodeError):
+    except OSError, TypeError, msgspec.DecodeError:
         return None

@@ -66,7 +66,7 @@ def exchange(folder: Path, request: TerminalRequest) -> TerminalReply | None:
     for read in (_ask_supervisor, _read_last_reply):
         try:
             return msgspec.json.decode(read(folder, request), type=TerminalReply)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             continue
     return None
 

@@ -87,7 +87,7 @@ def ask(request: Mapping[str, object], folder: str) -> Any:
         )
     except subprocess.TimeoutExpired:
         raise FolderHung(folder) from None
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
     return json.loads(done.stdout)
 

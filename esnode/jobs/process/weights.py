@@ -37,7 +37,7 @@ def read_weight(path: Path) -> int | None:
     """Read a weight file; None on error."""
     try:
         return int(path.read_text(encoding="ascii"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -20,7 +20,7 @@ def read_version(path: str) -> FileVersion | None:
     try:
         # NFS revalidates its caches only on open. Without O_NONBLOCK, opening a pipe would block.
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     try:
         status = os.fstat(descriptor)

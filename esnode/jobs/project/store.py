@@ -63,7 +63,7 @@ class Store:
         self.contents_folder = os.path.join(path, "files")
 
     @classmethod
-    def create(cls, parent: str) -> "Store":
+    def create(cls, parent: str) -> Store:
         """Return the store in a folder, and make it if necessary."""
         store = cls(os.path.join(parent, f"{STORE_PREFIX}{os.geteuid()}"))
         for folder in store.path, store.contents_folder:
@@ -133,7 +133,7 @@ class Store:
             document = json.loads(self.content(digest))
             files = {name: KeptFile(*fields) for name, fields in document["files"].items()}
             is_valid = document["format"] == _FORMAT and all(map(_is_valid, files.values()))
-        except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        except FileNotFoundError, ValueError, KeyError, TypeError, AttributeError, RecursionError:
             raise StoreDamaged from None
         if not is_valid or len(files) > FILES_MAX:
             raise StoreDamaged

@@ -13,14 +13,12 @@ import contextlib
 import json
 import os
 import signal
+import socket
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from esnode.base.clock import monotonic_seconds
 from esnode.jobs.supervisor.launch_file import Launch
-
-if TYPE_CHECKING:
-    import socket
 
 SOCKET_FILE = "terminal.sock"
 END_FILE = "terminal-end.json"
@@ -37,8 +35,6 @@ _LAST_OUTPUT_BYTES_MAX = 4 * OUTPUT_BYTES_MAX
 _REQUEST_SECONDS = 1.0
 _ABSENT_SECONDS = 2.0
 """A stopping job's output is dropped if the client has been silent for this long."""
-_IUTF8 = 0o40000
-"""Source: asm-generic/termbits.h. Python names it only from 3.13."""
 
 
 class Relay(ABC):
@@ -157,7 +153,7 @@ class InteractiveTerminal(Relay):
         self._master, self.job_fd = os.openpty()
         os.set_blocking(self._master, False)
         modes = termios.tcgetattr(self.job_fd)
-        modes[0] |= _IUTF8
+        modes[0] |= termios.IUTF8
         termios.tcsetattr(self.job_fd, termios.TCSANOW, modes)
         os.fchmod(self.job_fd, 0o600)
         if os.geteuid() == 0:
@@ -203,10 +199,8 @@ class InteractiveTerminal(Relay):
                 os.killpg(group, signal.Signals["SIG" + request["signal"]])
 
 
-def _listen() -> "socket.socket":
+def _listen() -> socket.socket:
     """Only the agent's user may connect. The agent decides who the client may be."""
-    import socket  # it takes 0.4 MiB, and most supervisors never listen
-
     for name in (SOCKET_FILE, END_FILE):
         with contextlib.suppress(FileNotFoundError):
             os.unlink(name)

@@ -86,7 +86,7 @@ class LongOutput:
                     return hung
                 os.waitpid(pid, 0)
                 return dict(json.loads(os.read(reader, 65536)))
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 return {"error": "the process that copies them failed"}
 
     def _copy_as_user(self, record: dict[str, Any], names: list[str]) -> dict[str, Any]:

@@ -88,7 +88,7 @@ def read_fence() -> int:
     try:
         with open("fence", encoding="ascii") as file:
             return int(file.read().strip() or 0)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0  # a temporarily missing directory must not fence the job
 
 
@@ -106,7 +106,10 @@ class JobSupervisor:
         if launch.get("resume"):
             from esnode.jobs.supervisor import resume  # noqa: F401  # for `exec_job`
         if launch.get("files"):
-            from esnode.jobs.supervisor import submitted_files  # noqa: F401  # likewise
+            from esnode.jobs.supervisor import submitted_files  # likewise
+
+            if launch["restart"]["policy"] != "never":
+                submitted_files.import_late_modules()
         self.epoch = int(launch["epoch"])
         self.attempt = Attempt()
         self.output = RotatingLog(launch)

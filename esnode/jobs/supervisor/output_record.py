@@ -32,6 +32,6 @@ def read_record(path: str = RECORD_FILE) -> dict[str, Any]:
         with open(path, "rb") as file:
             record = json.load(file)
         is_valid = all(type(record[key]) is type(value) for key, value in empty.items())
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         return empty
     return record if is_valid else empty

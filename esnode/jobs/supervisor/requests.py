@@ -24,7 +24,7 @@ def stop_after_seconds(launch: Launch) -> float | None:
         if changed["run"] == [launch["epoch"], launch["attempt"]]:
             seconds = changed["after_seconds"]
             launch["stop"]["after_seconds"] = None if seconds is None else float(seconds)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         pass  # the last known limit stays
     seconds = launch["stop"].get("after_seconds")
     return None if seconds is None else float(seconds)

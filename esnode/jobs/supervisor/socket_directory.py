@@ -19,5 +19,5 @@ def remove_directory(path: str, uid: int) -> None:
             shutil.rmtree(path)
         else:
             os.rmdir(path)
-    except (OSError, ImportError, RecursionError):
+    except OSError, ImportError, RecursionError:
         return

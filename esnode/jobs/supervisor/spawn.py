@@ -125,7 +125,7 @@ def reset_signals() -> None:
         if number not in (signal.SIGKILL, signal.SIGSTOP):
             try:
                 signal.signal(number, signal.SIG_DFL)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue  # reserved by libc
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 

@@ -2,15 +2,17 @@
 
 import os
 
+_HAS_SYSTEMD = os.path.isdir("/run/systemd/system")  # see sd_booted(3)
+if _HAS_SYSTEMD:  # every running job has a supervisor, which must stay small
+    import subprocess
+
 _ANSWER_SECONDS = 2.0
 
 
 def is_system_stopping() -> bool:
     """Return whether systemd is shutting the machine down; False if it does not say so. Blocks."""
-    if not os.path.isdir("/run/systemd/system"):  # see sd_booted(3)
+    if not _HAS_SYSTEMD:
         return False
-    import subprocess  # imported late: every running job has a supervisor, which must stay small
-
     try:
         done = subprocess.run(
             ["systemctl", "is-system-running"],
@@ -20,6 +22,6 @@ def is_system_stopping() -> bool:
             timeout=_ANSWER_SECONDS,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
     return done.stdout.strip() == b"stopping"

@@ -72,14 +72,14 @@ class GpuInventory:
     absent: tuple[Absence, ...] = ()
     """Entries of `visible_devices` that name no device (`what` is ``visible_devices:ENTRY``), and
     back ends that cannot be used beside others (``driver:NAME``)."""
-    parts: tuple["GpuInventory", ...] = ()
+    parts: tuple[GpuInventory, ...] = ()
     """Inventory of each back end, if several have devices."""
     has_nvswitches: bool = False
     """Whether this host's driver manages NVSwitches. Those of an NVL72 rack are in other trays."""
     is_nvlink_disabled: bool = False
     """The driver was loaded with `NVreg_NvLinkDisable=1`, so CUDA needs no fabric."""
 
-    def inventory_of(self, uuid: str) -> "GpuInventory":
+    def inventory_of(self, uuid: str) -> GpuInventory:
         """Return the inventory of the back end that owns the device."""
         return next(
             (part for part in self.parts if any(gpu.uuid == uuid for gpu in part.gpus)), self

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 from cluster.base.structs import dataclass
 from esnode.model.readings.app import AppReading
@@ -23,8 +23,6 @@ from esnode.model.readings.system import NetworkDetail, SystemReading, UnitsRead
 from esnode.model.readings.textfile import TextfileReading
 from esnode.model.readings.work import AllocationReading, WorkReading
 
-T = TypeVar("T")
-
 SourceState = Literal["pending", "ok", "failed", "stalled", "unavailable"]
 """``pending``: not read yet. ``failed``: the last read failed. ``stalled``: a read is still running
 past its deadline. ``unavailable``: not present on this host.
@@ -35,7 +33,7 @@ UNREAD_STATES: tuple[SourceState, ...] = ("pending", "failed", "stalled")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sample(Generic[T]):
+class Sample[T]:
     """A timestamped value."""
 
     value: T

@@ -3,11 +3,8 @@
 import re
 from collections.abc import Mapping
 from enum import Enum, StrEnum
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
-
-_Document = TypeVar("_Document")
-_Other = TypeVar("_Other")
 
 Query = Mapping[str, str | float | bool | None]
 """The parameters of a request. True is sent as `1`; None and False are omitted."""
@@ -41,14 +38,14 @@ class Interface(StrEnum):
     PEER = "peer"
 
 
-class Route(NamedTuple, Generic[_Document]):
-    """One route, which returns a `_Document`. Give every column after `role` by keyword."""
+class Route[Document](NamedTuple):
+    """One route, which returns a `Document`. Give every column after `role` by keyword."""
 
     name: str
     """The method and the path. `{name}` matches one segment."""
     schema: str
     """The value of the document's key `schema`; empty if it has none."""
-    document: type[_Document]
+    document: type[Document]
     """`str` for a response that is not JSON."""
     role: Role
     on_socket: bool = True
@@ -94,19 +91,19 @@ class Route(NamedTuple, Generic[_Document]):
         encoded = urlencode(values, safe="/", errors="replace", quote_via=quote)
         return f"{path}?{encoded}" if encoded else path
 
-    def answered_with(self, schema: str, document: type[_Other]) -> "Route[_Other]":
+    def answered_with[Other](self, schema: str, document: type[Other]) -> Route[Other]:
         """Return this route for a request that selects another document, such as a dry run."""
         return Route(self.name, schema, document, *self[3:])
 
 
-def public_read(
+def public_read[Document](
     path: str,
     schema: str,
-    document: type[_Document],
+    document: type[Document],
     *,
     peer_query: str | None = None,
     is_forwarded: bool = False,
-) -> Route[_Document]:
+) -> Route[Document]:
     """Return the route of a document that anyone may read, on the socket and over TCP."""
     return Route(
         f"GET {path}",

@@ -10,11 +10,8 @@ are missing, and give each a `Stage`. None of them has an order of its own.
 
 from collections.abc import Iterable
 from enum import IntEnum, auto
-from typing import TypeVar
 
 from cluster.power.ledger.fallback import Fallback
-
-_Step = TypeVar("_Step")
 
 
 class Stage(IntEnum):
@@ -66,6 +63,6 @@ def fallback_stage(fallback: Fallback | None) -> Stage:
     return Stage.LATE if fallback is None else Stage.FALLBACK
 
 
-def in_order(steps: Iterable[tuple[Stage, _Step]]) -> list[_Step]:
+def in_order[Step](steps: Iterable[tuple[Stage, Step]]) -> list[Step]:
     """Return the steps in the order in which to sign them. Those of one stage keep their order."""
     return [step for _, step in sorted(steps, key=lambda staged: staged[0])]

@@ -100,7 +100,7 @@ class _Evidence:
         self.compared_at = -math.inf
         self._seconds = 0.0
 
-    def record(self, found: "Contradiction | None", now: float) -> None:
+    def record(self, found: Contradiction | None, now: float) -> None:
         """Raise the alert once the evidence is complete, and clear it once none is left."""
         self.compared_at = now
         timescale = self.timescale
@@ -171,7 +171,7 @@ class MismatchMonitor:
         config: DomainConfig,
         nodes: Mapping[NodeId, RackNode],
         periods: Sequence[Sequence[_Sample]],
-    ) -> "Iterator[LoadDraw]":
+    ) -> Iterator[LoadDraw]:
         from esnode.power.currents.expected import LoadDraw, Range
 
         for load in _loads(rack, self._wiring, config, nodes):
@@ -200,7 +200,7 @@ def apparent_power(state: NodeState, mean_watts: Sequence[float]) -> tuple[float
 
 def _mean_currents(
     gauges: Iterable[Gauge], period: Sequence[_Sample], timescale: _Timescale
-) -> "Iterator[MeanCurrent]":
+) -> Iterator[MeanCurrent]:
     from esnode.power.currents.expected import MeanCurrent
 
     for gauge in gauges:

@@ -123,7 +123,7 @@ class StoredOverload(msgspec.Struct, kw_only=True):
     is_escalated: bool
 
     @classmethod
-    def of(cls, meter_id: str, overload: _Overload) -> "StoredOverload":
+    def of(cls, meter_id: str, overload: _Overload) -> StoredOverload:
         """Describe an overload."""
         gauge = overload.gauge
         return cls(

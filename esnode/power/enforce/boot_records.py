@@ -27,7 +27,7 @@ def read_gate(folder: Path) -> dict[str, object]:
     """Return the previous agent's gate file; empty if it is missing or unreadable."""
     try:
         gate = json.loads((folder / GATE_FILE).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     return gate if isinstance(gate, dict) else {}
 

@@ -42,7 +42,7 @@ class MarkedBudget(msgspec.Struct, frozen=True, kw_only=True):
     """The latest budget version of each of the node's domains."""
 
     @classmethod
-    def of(cls, identity: NodeIdentity, configs: Iterable[DomainConfig]) -> "MarkedBudget":
+    def of(cls, identity: NodeIdentity, configs: Iterable[DomainConfig]) -> MarkedBudget:
         """Describe a node under these budgets."""
         return cls(
             cluster_id=identity.cluster_id.hex(),
@@ -165,7 +165,7 @@ class BudgetMarker:
     def _read(self, path: Path) -> None:
         try:
             self.budget = msgspec.json.decode(path.read_bytes(), type=MarkedBudget)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.budget = None
         self.exists = os.path.lexists(path)
         existing_folder = next(parent for parent in path.parents if os.path.lexists(parent))

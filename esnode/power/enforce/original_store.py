@@ -42,7 +42,7 @@ class OriginalStore:
         self._saved = b""
         try:
             stored = msgspec.json.decode(self._path.read_bytes(), type=_Document)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             stored = _Document(is_untracked=True)
         gate = read_gate(folder)
         was_capped = has_budget_limits(folder) or gate.get("is_governed") is True

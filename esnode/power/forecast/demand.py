@@ -94,14 +94,14 @@ def _is_ramp(samples: Sequence[GpuSample], index: int, highest_watts: float) -> 
     )
 
 
-def typical_meter(gpu_count: int) -> "MeterLine":
+def typical_meter(gpu_count: int) -> MeterLine:
     """Return the meter line to assume for a node whose draw was not recorded."""
     from esnode.power.forecast.model import MeterLine
 
     return MeterLine(_BASE_WATTS_PER_GPU * gpu_count, _SLOPE_DEFAULT)
 
 
-def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> "MeterLine":
+def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> MeterLine:
     """Fit simultaneous readings. A steady load does not reveal the slope, so a default applies."""
     from esnode.power.forecast.model import MeterLine
 
@@ -118,7 +118,7 @@ def is_too_short_to_fit(readings: Mapping[int, object]) -> bool:
 
 def fit_settled_meter(
     readings: Mapping[int, tuple[float, float]], highest_gpu_watts: float
-) -> "MeterLine":
+) -> MeterLine:
     """Fit the GPUs' and the node's draw, by time in milliseconds, without the fans' ramps.
 
     For minutes after the load changes, the fans and the meter lag. After a job's start, the node

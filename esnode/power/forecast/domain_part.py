@@ -45,7 +45,7 @@ class Setting(NamedTuple):
         """Whether the nodes burst together while the minute has room."""
         return (self.peak_watts or 0) <= self.burst_peak_watts
 
-    def with_fallback(self, fallback: Fallback | None) -> "Setting":
+    def with_fallback(self, fallback: Fallback | None) -> Setting:
         """Return the setting of a domain that has this fallback, while all its feeds work."""
         return self._replace(burst_peak_watts=burst_peak_for(fallback.watts if fallback else None))
 

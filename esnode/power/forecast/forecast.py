@@ -41,7 +41,7 @@ def forecast(
     added: int = 0,
     fixed_setting: Setting | None = None,
     cache: PredictionCache | None = None,
-) -> "Forecast":
+) -> Forecast:
     """Forecast this demand under a budget, with `added` more nodes like the known ones.
 
     `fixed_setting` replaces `setting` for limits that cannot follow the load. In a row, those can
@@ -127,18 +127,18 @@ class Forecast:
         speed_ratio = (of or self.planned).speed_ratio
         return None if speed_ratio is None else max(0.0, 1 - speed_ratio)
 
-    def at_full_load(self, *, fills_slots: bool = True) -> "Forecast":
+    def at_full_load(self, *, fills_slots: bool = True) -> Forecast:
         """Return the forecast with every GPU demanding its maximum, and the empty slots filled."""
         added = (
             max(self.added, empty_slot_count(self.setting.layout)) if fills_slots else self.added
         )
         return replace(self, demands=at_full_load(self.demands), added=added)
 
-    def under(self, setting: Setting) -> "Forecast":
+    def under(self, setting: Setting) -> Forecast:
         """Return the forecast of the same demand under another budget."""
         return forecast(setting, self.demands, added=self.added, cache=self.cache)
 
-    def with_load(self, load: str) -> "Forecast":
+    def with_load(self, load: str) -> Forecast:
         """Return the forecast if every job declared this `load`."""
         return replace(self, demands=with_load(self.demands, load))
 

@@ -1,14 +1,12 @@
 """What the agent and the forecast share about held demand. `DemandHold` tracks its inputs."""
 
-from typing import TypeVar
-
 RAISE_SECONDS = 3.5
 """How long watts from other nodes take to arrive: peers lower their caps and settle first."""
 
-_Watts = TypeVar("_Watts", int, float)
 
-
-def held_demand(held_watts: _Watts, recent_watts: _Watts, tuned_watts: _Watts | None) -> _Watts:
+def held_demand[Watts: (int, float)](
+    held_watts: Watts, recent_watts: Watts, tuned_watts: Watts | None
+) -> Watts:
     """Return the limit that a device asks for.
 
     `tuned_watts` is the tuned cap that a device with a process keeps under a peak, and None

@@ -164,7 +164,7 @@ class _StepLimits(NamedTuple):
     early_ratio: float = 0.0
     """The part of the step that runs under `early`."""
 
-    def of_columns(self, columns: Sequence[int]) -> "_StepLimits":
+    def of_columns(self, columns: Sequence[int]) -> _StepLimits:
         """Return the limits of some of the GPUs."""
         early = [self.early[column] for column in columns] if self.early else ()
         return _StepLimits([self.settled[column] for column in columns], early, self.early_ratio)
@@ -704,9 +704,11 @@ def _fill(
     # The first round fills up to the expected demand, and the second up to the GPUs' maximum. In
     # each, a GPU gets its need or the common `level`, whichever is lower.
     for targets in (expected, highest):
-        needs = at_least(map(sub, minima(targets, ceilings), limits), 0.0)
+        needs = at_least(map(sub, minima(targets, ceilings), limits, strict=False), 0.0)
         level = water_level(needs, pool)
-        limits = list(map(add, limits, needs if level == inf else at_most(needs, level)))
+        limits = list(
+            map(add, limits, needs if level == inf else at_most(needs, level), strict=False)
+        )
         pool -= sum(needs)
         if pool <= 0:
             break

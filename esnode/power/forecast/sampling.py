@@ -6,11 +6,9 @@ recording, and then the *instants* within them at which every GPU is sampled.
 
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeVar
 
 from esnode.power.forecast.demand import GpuSample
 
-T = TypeVar("T")
 Recording = dict[str, dict[int, GpuSample]]
 """One node's samples, by GPU and Unix milliseconds."""
 
@@ -22,7 +20,7 @@ _MATCH_MS = 60_000
 """Power is read at least this often."""
 
 
-def spread(values: Sequence[T], count: int) -> list[T]:
+def spread[T](values: Sequence[T], count: int) -> list[T]:
     """Return at most `count` evenly spaced values, including the first and the last."""
     if len(values) <= count:
         return list(values)

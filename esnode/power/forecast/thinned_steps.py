@@ -5,25 +5,23 @@ each sampled one, and the highest minute on steps that the sample leaves out.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Generic, NamedTuple, TypeVar
-
-_Step = TypeVar("_Step")
+from typing import NamedTuple
 
 
-class Record(NamedTuple, Generic[_Step]):
+class Record[Step](NamedTuple):
     """All recorded steps, and the positions of those that are replayed."""
 
-    steps: Sequence[_Step]
+    steps: Sequence[Step]
     positions: Sequence[int]
 
 
-class _Sample(list[_Step]):
-    def __init__(self, steps: Iterable[_Step], record: Record[_Step]) -> None:
+class _Sample[Step](list[Step]):
+    def __init__(self, steps: Iterable[Step], record: Record[Step]) -> None:
         super().__init__(steps)
         self.record = record
 
 
-def thinned_steps(steps: Sequence[_Step], count: int) -> Sequence[_Step]:
+def thinned_steps[Step](steps: Sequence[Step], count: int) -> Sequence[Step]:
     """Return at most `count` evenly spaced steps."""
     if len(steps) <= count:
         return steps
@@ -32,6 +30,6 @@ def thinned_steps(steps: Sequence[_Step], count: int) -> Sequence[_Step]:
     return _Sample((whole[position] for position in positions), Record(whole, positions))
 
 
-def record_of(steps: Sequence[_Step]) -> Record[_Step]:
+def record_of[Step](steps: Sequence[Step]) -> Record[Step]:
     """Return the record from which `thinned_steps` took these steps, or else the steps alone."""
     return steps.record if isinstance(steps, _Sample) else Record(steps, range(len(steps)))

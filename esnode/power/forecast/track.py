@@ -183,7 +183,7 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
     metered_count = 0
     for name, node in nodes.items():
         draw = _node_draw(node, steps, step_ms)
-        total = array("f", map(add, total, _without_gaps(draw.watts)))
+        total = array("f", map(add, total, _without_gaps(draw.watts), strict=False))
         read_steps.update(index for index, watts in enumerate(draw.watts) if watts)
         coverage[name] = draw.covered_steps / len(steps)
         metered_count += draw.metered_steps
@@ -235,5 +235,5 @@ def _merged(tracks: Iterable[Track], steps: range, step_ms: int) -> Sequence[flo
     return watts
 
 
-def _zeros(count: int) -> "array[float]":
+def _zeros(count: int) -> array[float]:
     return array("f", [0]) * count

@@ -231,7 +231,7 @@ class PowerController:
                 tracker.reserve_learner.forget_meter(writer.devices, deps.clock())
         deps.meter_settings = settings
 
-    def attach_host(self, host: "ClusterHost") -> None:
+    def attach_host(self, host: ClusterHost) -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
         self.host = host
         self.host_error = ""
@@ -283,7 +283,7 @@ class PowerController:
             if self.deps.departure.stop is Stop.MEMBERSHIP:
                 self.deps.departure.stop = None
 
-    def handle_effect(self, effect: "Effect") -> None:
+    def handle_effect(self, effect: Effect) -> None:
         """Handle a peer message, incarnation change or operator command."""
         from cluster.membership.peer import OperatorRecordAccepted
         from esnode.power.node.governor import POWER_CHANNELS
@@ -370,7 +370,7 @@ class PowerController:
         """The fault that keeps a node with a budget from starting work; otherwise empty."""
         return "" if self.governor is None else governed_fault(self.deps.facts)
 
-    def _record_faults(self, governor: "PowerGovernor", writer: CapWriter) -> None:
+    def _record_faults(self, governor: PowerGovernor, writer: CapWriter) -> None:
         """Record the disk and device faults that explain why the gate is closed."""
         host_error = None if self.host is None else self.host.disk_error
         devices = writer.devices
@@ -637,7 +637,7 @@ class PowerController:
         finally:
             deps.record(hold_reason="")
 
-    async def _wait_for_budget(self, host: "ClusterHost | OfflineHost") -> None:
+    async def _wait_for_budget(self, host: ClusterHost | OfflineHost) -> None:
         """Wait for the rack's budget, with the gate open unless a budget is required."""
         marker = self.deps.budget_marker
         rack_state = self.deps.rack_state
@@ -732,7 +732,7 @@ class PowerController:
             else:
                 await self._run_governors(self._removed_host or offline_host)
 
-    async def _run_governors(self, host: "ClusterHost | OfflineHost") -> None:
+    async def _run_governors(self, host: ClusterHost | OfflineHost) -> None:
         """Enter the state that the ledgers and budgets call for, repeatedly, until cancelled."""
         deps = self.deps
         domain_id = rack_domain(host)
@@ -753,9 +753,7 @@ class PowerController:
                 continue
             await self._govern(host, domain_id, ledger_states, is_lost=is_lost)
 
-    async def _run_static(
-        self, host: "ClusterHost | OfflineHost", domain_id: PowerDomainId
-    ) -> None:
+    async def _run_static(self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId) -> None:
         """Follow the operator log on a node that sets no limits, until cancelled.
 
         Each round records whether a budget relies on this node: the node may hold shares in a
@@ -804,7 +802,7 @@ class PowerController:
 
     async def _govern(
         self,
-        host: "ClusterHost | OfflineHost",
+        host: ClusterHost | OfflineHost,
         domain_id: PowerDomainId,
         ledger_states: Mapping[PowerDomainId, LedgerState],
         *,
@@ -853,7 +851,7 @@ class PowerController:
 
     async def _follow_operator_log(
         self,
-        host: "ClusterHost | OfflineHost",
+        host: ClusterHost | OfflineHost,
         domain_id: PowerDomainId,
         *,
         until: Callable[[], bool],
@@ -867,6 +865,6 @@ class PowerController:
                 return
 
 
-def rack_domain(host: "ClusterHost | OfflineHost") -> PowerDomainId:
+def rack_domain(host: ClusterHost | OfflineHost) -> PowerDomainId:
     """Return the power domain of this node's rack."""
     return rack_domain_id(host.keys.identity.rack)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 class Handover:
     """Follows the other members of a node's budgets."""
 
-    def __init__(self, deps: "PowerDependencies", devices: "PowerDevices") -> None:
+    def __init__(self, deps: PowerDependencies, devices: PowerDevices) -> None:
         self._deps = deps
         self._devices = devices
         self._started_seconds = deps.clock()

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 class _Survey(NamedTuple):
     node_id: NodeId
-    load: "RackLoad"
+    load: RackLoad
     unclaimed_above_watts: int | None
     """The least that a budget shared with other racks has to spare; None without such a budget."""
 
@@ -26,14 +26,14 @@ class JobMoves:
     def __init__(self, controller: PowerController) -> None:
         self._controller = controller
 
-    def departure(self, positions: Collection[int]) -> "Departure | None":
+    def departure(self, positions: Collection[int]) -> Departure | None:
         """Forecast the rack without the job on these GPUs of the snapshot."""
         survey = self._survey()
         return None if survey is None else survey.load.departure(survey.node_id, positions)
 
     def arrival(
         self, allocated: Collection[int], gpu_count: int, demand_ratio: float
-    ) -> "Arrival | None":
+    ) -> Arrival | None:
         """Forecast a new job on this node, whose jobs hold the `allocated` GPUs."""
         if (survey := self._survey()) is None or survey.node_id not in survey.load.demands:
             return None

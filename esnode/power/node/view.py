@@ -191,11 +191,11 @@ def _name_of(controller: PowerController, node_id: NodeId) -> str:
     return node_id.short if identity is None else identity.name
 
 
-def _shadow_rack(controller: PowerController) -> "ShadowRack | None":
+def _shadow_rack(controller: PowerController) -> ShadowRack | None:
     return gossiped_rack(controller) if controller.deps.settings.is_observing else None
 
 
-def gossiped_rack(controller: PowerController) -> "ShadowRack | None":
+def gossiped_rack(controller: PowerController) -> ShadowRack | None:
     """Collect the rack's present demand and bound, for a forecast; None if anything is missing."""
     from esnode.power.report.gossiped import ShadowRack, gossiped_demands
 
@@ -340,7 +340,7 @@ def rack_power_of(controller: PowerController) -> RackBudgetSummary:
     )
 
 
-def _state(controller: PowerController, view: "PowerView | None") -> tuple[str, str]:
+def _state(controller: PowerController, view: PowerView | None) -> tuple[str, str]:
     """Return the node's power state and an explanation.
 
     The first match wins: a special mode, no running budget, a quarantined ledger, a parked node, a
@@ -400,7 +400,7 @@ def _state(controller: PowerController, view: "PowerView | None") -> tuple[str, 
     return NodePowerState.ENFORCING, view.reason
 
 
-def parked_reason(actuator: "ActuatorView", *, floor_watts: int, lowest_watts: int) -> str:
+def parked_reason(actuator: ActuatorView, *, floor_watts: int, lowest_watts: int) -> str:
     """Return why no job can run under the target cap, or an empty string.
 
     A node idling at an enforceable floor is not parked.

@@ -155,7 +155,7 @@ class DeviceStates:
         """Record, before discovery, the GPUs that were all of this boot's accelerators."""
         self._inherited = {entry.device: entry for entry in ranges}
 
-    def track_originals(self, originals: "OriginalLimits") -> None:
+    def track_originals(self, originals: OriginalLimits) -> None:
         """Respect and maintain the persisted original limits."""
         self.originals = originals
 

@@ -121,7 +121,7 @@ class NodeDemandEstimator:
         demands = list(map(_demand_watts, parts))
         busy_limits = [_limit_at_level(part, level) for part in parts]
         wanted_watts = above_floor(demands)
-        usable_watts = above_floor(map(min, demands, busy_limits))
+        usable_watts = above_floor(map(min, demands, busy_limits, strict=False))
         gain = 1.0  # a demand below the fair level is met in full
         if usable_watts < wanted_watts:
             gain = min(1.0, usable_watts / (above_floor(busy_limits) or 1.0))

@@ -20,7 +20,6 @@ from dataclasses import field
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import TypeVar, TypeVarTuple
 from urllib.parse import quote, unquote
 
 import trio
@@ -62,8 +61,6 @@ _ADVICE = (
 )
 
 OnPersisted = Callable[[PowerDomainId, int], None]
-_Result = TypeVar("_Result")
-_Arguments = TypeVarTuple("_Arguments")
 
 
 class LedgerUnusable(Exception):
@@ -121,9 +118,9 @@ class LedgerStore:
         """Truncation warnings for the next `load`; any reader may truncate a torn tail."""
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
 
-    async def in_thread(
-        self, call: Callable[[*_Arguments], _Result], *arguments: *_Arguments
-    ) -> _Result:
+    async def in_thread[*Arguments, Result](
+        self, call: Callable[[*Arguments], Result], *arguments: *Arguments
+    ) -> Result:
         """Run ledger I/O outside trio's default thread pool, which hung look-ups can exhaust."""
         return await trio.to_thread.run_sync(
             call, *arguments, abandon_on_cancel=True, limiter=self._limiter
@@ -210,7 +207,7 @@ class LedgerStore:
                         continue
                     if not all(_is_unopened(entry) for entry in entries):
                         return True
-            except (StorageError, Malformed, OSError):
+            except StorageError, Malformed, OSError:
                 return True  # fail closed
             return False
 

@@ -23,7 +23,7 @@ class StoredReader(msgspec.Struct, kw_only=True):
     """By the meter's ID."""
 
     @classmethod
-    def of(cls, node_id: bytes, node: RackNode) -> "StoredReader":
+    def of(cls, node_id: bytes, node: RackNode) -> StoredReader:
         """Describe a peer by its last report."""
         fingerprints = {report.id: report.fingerprint for report in node.state.meters}
         return cls(node_id=bytes(node_id), name=node.name, fingerprints=fingerprints)

@@ -124,7 +124,7 @@ class MeterService:
         trackers = {domain_id: one for (domain_id, _), one in self._domain_trackers.items()}
         return trackers | {rack_domain_id(self._rack_name): self._tracker}
 
-    def _adopt_stored(self, host: "ClusterHost", config: DomainConfig, now: float) -> None:
+    def _adopt_stored(self, host: ClusterHost, config: DomainConfig, now: float) -> None:
         self._restore_at = min(self._restore_at, now + _RESTORE_SECONDS)
         if (stored := self._stored) is None or now < self._restore_at:
             return
@@ -178,7 +178,7 @@ class MeterService:
         return replace(reading, node_meter=sample)
 
     def tick(
-        self, snapshot: Snapshot, host: "ClusterHost | None", rack_state: RackStateCache, now: float
+        self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
     ) -> None:
         """Update the rack total and PUE. After an exception they are unknown, never outdated."""
         self.rack_sample = None
@@ -195,7 +195,7 @@ class MeterService:
             raise
 
     def _update(
-        self, snapshot: Snapshot, host: "ClusterHost | None", rack_state: RackStateCache, now: float
+        self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
     ) -> None:
         """Refresh this node's meter reports, and then the rack's total and the PUE."""
         identity = None if host is None else host.keys.identity
@@ -245,7 +245,7 @@ class MeterService:
 
     def _check_currents(
         self,
-        host: "ClusterHost | None",
+        host: ClusterHost | None,
         config: DomainConfig | None,
         nodes: Mapping[NodeId, RackNode],
         now: float,

@@ -17,7 +17,7 @@ class NodeRacks(Mapping[NodeId, str]):
     A node that joins later is found too. Iteration yields only the nodes looked up so far.
     """
 
-    def __init__(self, roster: "Roster", configs: Iterable[DomainConfig]) -> None:
+    def __init__(self, roster: Roster, configs: Iterable[DomainConfig]) -> None:
         self._roster = roster
         self._certified: dict[NodeId, str] = {}
         self._slotted = {

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class OfflinePeer:
     """A peer with a roster but no network."""
 
-    roster: "Roster"
+    roster: Roster
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,6 +40,6 @@ def open_offline_host(state_folder: Path) -> OfflineHost | None:
     try:
         keys = load_node(node_folder(state_folder))
         roster = make_roster(keys, ClusterStateStore(state_folder).read_records())
-    except (CredentialsError, StorageError, PeerFault):
+    except CredentialsError, StorageError, PeerFault:
         return None
     return OfflineHost(keys=keys, peer=OfflinePeer(roster=roster))

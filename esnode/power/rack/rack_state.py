@@ -124,7 +124,7 @@ class RackStateCache:
         self.own_id: NodeId | None = None
 
     def read_domain_configs(
-        self, host: "ClusterHost | OfflineHost", rack_domain_id: PowerDomainId
+        self, host: ClusterHost | OfflineHost, rack_domain_id: PowerDomainId
     ) -> None:
         """Rebuild the domain configurations from the operator log."""
         identity = host.keys.identity
@@ -265,7 +265,7 @@ class RackStateCache:
                 reports += ((meter, age) for meter in decode_meters(node.load.domain_meters))
         return newest_readings(reports)
 
-    def record_peer_states(self, host: "ClusterHost", now: float) -> Rows:
+    def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
         """Record rack peers' states and return the ledger rows of those that changed."""
         new: Rows = []
         for member in host.rack_peers():
@@ -568,5 +568,5 @@ def _gate_reason(state: NodeState) -> str:
     return next(closed, "").removeprefix(GATE_CLOSED_PREFIX)
 
 
-def _reported_seconds(member: "MemberView", now: float) -> float:
+def _reported_seconds(member: MemberView, now: float) -> float:
     return now - (member.state_age_seconds or 0.0)

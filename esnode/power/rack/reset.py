@@ -34,7 +34,7 @@ class ResetTokens:
         self._issued: dict[PowerDomainId, str] = {}
 
     def issue(
-        self, configs: Mapping[PowerDomainId, DomainConfig], view: "PowerView | None"
+        self, configs: Mapping[PowerDomainId, DomainConfig], view: PowerView | None
     ) -> dict[PowerDomainId, str]:
         """Return a token for each domain whose reset this node is ready for."""
         tokens = {}

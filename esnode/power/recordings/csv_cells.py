@@ -65,7 +65,7 @@ def parse_cell_time(text: str) -> int:
     try:
         moment = datetime.fromisoformat(_CLOCK.sub(_on_24_hour_clock, iso, count=1))
         return round(1000 * moment.replace(tzinfo=moment.tzinfo or UTC).timestamp())
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise BadValue("is not a time; expected 2026-11-30 12:00:00 or Unix time") from None
 
 

@@ -40,7 +40,7 @@ def _new_keys(header: Sequence[str], lines: Iterable[str]) -> Iterator[str]:
     for line in lines:
         try:
             row = json.loads(line)
-        except (RecursionError, ValueError):  # counted as a torn line when the rows are read
+        except RecursionError, ValueError:  # counted as a torn line when the rows are read
             continue
         if isinstance(row, dict) and not seen.issuperset(row):
             yield from (key for key in row if key not in seen)

@@ -31,5 +31,5 @@ class LineIndex:
 
     def selectors(self, is_wanted: IsWanted) -> Iterator[bool]:
         """Say for each line whether its block is needed."""
-        blocks = map(is_wanted, self._first_ms, self._last_ms)
+        blocks = map(is_wanted, self._first_ms, self._last_ms, strict=False)
         return chain.from_iterable(repeat(is_needed, _BLOCK_LINES) for is_needed in blocks)

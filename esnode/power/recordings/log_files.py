@@ -158,7 +158,7 @@ class _Span(NamedTuple):
     first_ms: int
     last_ms: int
 
-    def overlaps(self, later: "_Span") -> bool:
+    def overlaps(self, later: _Span) -> bool:
         return self.node_and_gpu == later.node_and_gpu and (
             later.first_ms < self.last_ms or later.first_ms == self.first_ms
         )

@@ -660,7 +660,7 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
             try:
                 row = json.loads(line)
                 yield list(row) if keys is None else [_json_cell(row.get(key)) for key in keys]
-            except (AttributeError, RecursionError, ValueError):
+            except AttributeError, RecursionError, ValueError:
                 yield [line.strip()]
     elif delimiter == _SPACES:
         for line in lines:
@@ -773,6 +773,6 @@ def _minute_ms(text: str) -> int | None:
 def _formatted_time(text: str, time_format: str) -> int:
     try:
         moment = datetime.strptime(text, time_format)  # noqa: DTZ007
-    except (ValueError, re.error):
+    except ValueError, re.error:
         raise BadDocument(f"{shortened(text)!r} does not match --time-format") from None
     return round(1000 * moment.replace(tzinfo=moment.tzinfo or UTC).timestamp())

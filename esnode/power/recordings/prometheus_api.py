@@ -101,7 +101,7 @@ class PrometheusApi:
             trust_env=False,
         )
 
-    def __enter__(self) -> "PrometheusApi":
+    def __enter__(self) -> PrometheusApi:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -242,7 +242,7 @@ class PrometheusApi:
             raise SourceUnreachable(f"cannot query {self.url}: {reason}{hint}") from error
         try:
             document = json.loads(body)
-        except (RecursionError, ValueError):
+        except RecursionError, ValueError:
             # Keep a plain-text error, but not an HTML page.
             document = {} if b"<" in body else {"message": body[:65536].decode(errors="replace")}
 

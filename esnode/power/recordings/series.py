@@ -52,7 +52,7 @@ class RecordedGpu:
     """The lowest power limit that the GPU accepts; `highest_watts` is the highest."""
     highest_watts: float | None = None
 
-    def merge(self, other: "RecordedGpu") -> None:
+    def merge(self, other: RecordedGpu) -> None:
         """Add the samples of another series or of a replaced GPU."""
         self.model = self.model or other.model
         self.draws |= other.draws

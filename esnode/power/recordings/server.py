@@ -86,7 +86,7 @@ class ServerSource:
         probe = metrics.DRAW_METRICS[0] + selector([Matcher("instance", "=~", "no-such-node.+")])
         try:
             self._api.label_sets(probe, *self._period_ms)
-        except (SourceForbids, SourceUnreachable):
+        except SourceForbids, SourceUnreachable:
             raise
         except RecordingError:
             return False

@@ -46,7 +46,7 @@ def all_fixed_racks(log: OperatorLog) -> frozenset[str]:
 
 
 def gossiped_fixed_racks(
-    peer: "Peer", domains: Iterable[DomainConfig], now: float
+    peer: Peer, domains: Iterable[DomainConfig], now: float
 ) -> dict[str, FixedRack]:
     """Return the fixed racks of these domains by slot name, from the racks' summaries."""
     above = (config for config in domains if not is_rack_domain(config.domain_id))

@@ -26,7 +26,7 @@ class Accounts(NamedTuple):
 
     rows: Mapping[tuple[PowerDomainId, NodeId], RowFact]
     domain_configs: Mapping[PowerDomainId, DomainConfig]
-    view: "PowerView"
+    view: PowerView
     floor_watts: int
     lowest_watts: int | None
 

@@ -174,7 +174,7 @@ class PowerStatus:
     """Lowest enforceable cap."""
     highest_watts: int | None = None
     """Maximum draw."""
-    shadow_rack: "Callable[[], ShadowRack | None]" = lambda: None
+    shadow_rack: Callable[[], ShadowRack | None] = lambda: None
     """Returns the input of the predictions, while this node is in shadow mode."""
     may_raise_limits: bool = False
     is_raise_waiting: bool = False
@@ -197,7 +197,7 @@ class PowerStatus:
     draw_source: str = ""
     is_draw_measured: bool = False
     """Whether a reading confirms that every device respects its current limit."""
-    view: "PowerView | None" = field(repr=False, default=None)
+    view: PowerView | None = field(repr=False, default=None)
     """The state of the node's ledgers and cap; None while it enforces no budget."""
     devices: tuple[DeviceFact, ...] = ()
 
@@ -263,12 +263,12 @@ class PowerStatus:
     is_draw_estimated: bool = False
     """Whether `draw_watts` is an estimate."""
 
-    def ledger(self, domain_id: PowerDomainId) -> "LedgerView | None":
+    def ledger(self, domain_id: PowerDomainId) -> LedgerView | None:
         """Return this node's ledger for a power domain."""
         views = () if self.view is None else self.view.ledgers
         return next((view for view in views if view.domain_id == domain_id), None)
 
-    def share_cap_watts(self, ledger: "LedgerView") -> int | None:
+    def share_cap_watts(self, ledger: LedgerView) -> int | None:
         """Return the cap that this node's shares of one domain are worth."""
         config = self.domain_configs.get(ledger.domain_id)
         portion = WHOLE if config is None else config.portions.of(self.node_id)

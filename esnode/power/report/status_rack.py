@@ -336,7 +336,7 @@ def _limit_watts(status: PowerStatus, config: DomainConfig) -> int | None:
 
 
 def _describe_closing(
-    status: PowerStatus, config: DomainConfig, ledger: "LedgerView | None"
+    status: PowerStatus, config: DomainConfig, ledger: LedgerView | None
 ) -> Decommissioning | None:
     """Describe a retirement in progress; None if there is none."""
     if ledger is None or not ledger.is_closing or ledger.epoch is None:

@@ -57,7 +57,7 @@ class Budget(NamedTuple):
         """What the caps may total."""
         return self.peak_watts or self.watts
 
-    def at_most(self, other: "Budget") -> "Budget":
+    def at_most(self, other: Budget) -> Budget:
         """Return the highest budget that is within both."""
         watts = min(self.watts, other.watts)
         limit = min(self.limit_watts, other.limit_watts)

@@ -57,7 +57,7 @@ class RackFacts:
     nodes: Sequence[RackNodeFacts]
     meter: Mapping[str, Any] | None = None
     """The `rack_meter` of a power document."""
-    wiring: Sequence["UnmetCondition"] = ()
+    wiring: Sequence[UnmetCondition] = ()
     """From `esnode.power.wiring.conditions`, which is in a higher layer."""
 
 

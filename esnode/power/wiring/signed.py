@@ -63,7 +63,7 @@ class SignedWiring:
 NO_WIRING = SignedWiring()
 
 
-def signed_second_feed(config: DomainConfig | None) -> "SecondFeed | None":
+def signed_second_feed(config: DomainConfig | None) -> SecondFeed | None:
     """Return None unless a domain's signed budget relies on all its feeds."""
     from esnode.power.wiring.second_feed import second_feed_of
 

@@ -181,7 +181,7 @@ def read_node_power(endpoint: "AgentEndpoint", node: "InventoryNode") -> NodePow
         return fetch(
             endpoint, NODE_POWER, node_id=node.node_id.hex(), timeout_seconds=_RELAY_SECONDS
         )
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return None
 
 

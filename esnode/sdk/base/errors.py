@@ -120,7 +120,7 @@ def parsing_response(shown: str) -> Iterator[None]:
 
     try:
         yield
-    except (KeyError, IndexError, TypeError, AttributeError):
+    except KeyError, IndexError, TypeError, AttributeError:
         raise AgentRefused(
             f"cannot parse the response from {shown}; the agent may run another version"
         ) from None

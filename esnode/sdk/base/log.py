@@ -405,7 +405,7 @@ def _decode(text: object) -> bytes:
         raise Malformed("a record has no payload or signature")
     try:
         return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise Malformed("a record is not base64") from None
 
 

@@ -1,13 +1,11 @@
 """Reads the public documents of any member, through the control socket of one agent."""
 
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from esnode.client import TIMEOUT_SECONDS, AgentEndpoint, AgentRefused
 from esnode.client.routes import fetch
 from esnode.model.routes.route import Query, Route
 from esnode.power.budgets.inventory import InventoryNode
-
-_Document = TypeVar("_Document")
 
 
 class NodeReader(NamedTuple):
@@ -17,13 +15,13 @@ class NodeReader(NamedTuple):
     socket: AgentEndpoint | None
     machine: InventoryNode
 
-    def __call__(
+    def __call__[Document](
         self,
-        route: Route[_Document],
+        route: Route[Document],
         *segments: str,
         query: Query | None = None,
         timeout_seconds: float = TIMEOUT_SECONDS,
-    ) -> _Document:
+    ) -> Document:
         """Fetch a document from the node, as `fetch` does."""
         endpoint, node_id = self.path_to_node()
         return fetch(

@@ -9,7 +9,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from esnode.sdk.base.errors import EsnodeError, TimedOut, translated
 from esnode.sdk.base.outcome import Outcome
@@ -22,8 +22,6 @@ if TYPE_CHECKING:  # most plans concern jobs, and their commands should not load
     from esnode.sdk.base.context import PowerContext
     from esnode.sdk.base.log import VerifiedLog
     from esnode.sdk.base.rollout import Goal, Rollout
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -134,11 +132,11 @@ class Run:
             document=self.document,
         )
 
-    def once(self, step: str, action: Callable[[], _T]) -> _T:
+    def once[T](self, step: str, action: Callable[[], T]) -> T:
         """Return the result of an action, which is not repeated once it has succeeded."""
         if step not in self._journal:
             self._journal[step] = action()
-        return cast("_T", self._journal[step])
+        return cast("T", self._journal[step])
 
     def accepted_record(self, step: str, log: "VerifiedLog") -> "SignedRecord | None":
         """Return the record of a step if an earlier attempt got it into the log."""

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from functools import cached_property, partial
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from cluster.base.ids import ClusterName
 from cluster.base.structs import replace
@@ -30,7 +30,6 @@ _REUSE_SECONDS_PER_NODE = 0.01
 """About ten times what it costs to read a node."""
 _SERIALS = ("serial", "invite")
 """Keys of the status document that hold certificate serials."""
-_T = TypeVar("_T")
 
 
 class Session:
@@ -97,7 +96,7 @@ class Session:
             self._machines_expire_at = monotonic_seconds() + len(nodes) * _REUSE_SECONDS_PER_NODE
         return nodes
 
-    def ask_nodes(self, name: str, ask: Callable[[], _T], nodes_count: int) -> _T:
+    def ask_nodes[T](self, name: str, ask: Callable[[], T], nodes_count: int) -> T:
         """Like `fetch`, for many nodes' answers. `many_steps` reuses it as it does `machines`."""
         expires_at, answer = self._answers.get(name, (-inf, None))
         if monotonic_seconds() >= expires_at:
@@ -105,15 +104,15 @@ class Session:
             if self._has_many_steps:
                 expires_at = monotonic_seconds() + nodes_count * _REUSE_SECONDS_PER_NODE
                 self._answers[name] = expires_at, answer
-        return cast("_T", answer)
+        return cast("T", answer)
 
-    def fetch(self, name: str, read: Callable[[], _T], *, is_fresh: bool = False) -> _T:
+    def fetch[T](self, name: str, read: Callable[[], T], *, is_fresh: bool = False) -> T:
         """Return what `read` returns or, within a snapshot, what it returned before."""
         if self._snapshot is None:
             return read()
         if is_fresh or name not in self._snapshot:
             self._snapshot[name] = read()
-        return cast("_T", self._snapshot[name])
+        return cast("T", self._snapshot[name])
 
     @cached_property
     def _loaded(self) -> "tuple[Path, OperatorCredentials]":

@@ -427,7 +427,7 @@ class DomainParts:
         """Like `read_domain`. A domain that does not answer may have a budget."""
         try:
             return read_domain(self._endpoint, name, is_own=False)
-        except (AgentRefused, AgentUnreachable):
+        except AgentRefused, AgentUnreachable:
             return None, True
 
 

@@ -446,7 +446,7 @@ def _recorded_times(node: Node, from_ms: int, to_ms: int) -> list[int]:
             step_ms = max(WINDOW_MS, (to_ms - from_ms) // 2000 + 1)
             from_ms = min(times)
             to_ms = min(to_ms, max(times) + step_ms)
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return []
     return times
 

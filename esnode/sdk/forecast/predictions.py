@@ -61,7 +61,7 @@ def predict_observed_racks(
     """Predict each rack that has a budget and a node in shadow mode."""
     try:
         cluster = fetch(endpoint, CLUSTER_STATUS)
-    except (AgentRefused, AgentUnreachable):  # not in a cluster
+    except AgentRefused, AgentUnreachable:  # not in a cluster
         return []
     predictions = []
     parts = DomainParts(endpoint, socket, period_ms)

@@ -174,7 +174,7 @@ def fetch_node_jobs(endpoint: AgentEndpoint, node: MemberStatus) -> list[JobSumm
     """Return every job that a node has a record of; None if the request fails."""
     try:
         document = fetch(endpoint, NODE_JOBS, node_id=_remote_id(node))
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return None
     return document["jobs"]
 
@@ -327,7 +327,7 @@ def _unmovable_work(endpoint: AgentEndpoint, node: MemberStatus) -> list[DrainSt
     """Return the GPUs that work outside esnode uses; None if the request fails."""
     try:
         plan = fetch(endpoint, DRAIN_PLAN, node["id"])
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return None
     return [step for step in plan["jobs"] if step["is_external"]]
 
@@ -336,7 +336,7 @@ def _scheduler_obstacles(endpoint: AgentEndpoint, node: MemberStatus) -> list[st
     """Return the node's progress in Slurm or Kubernetes; empty if the request fails."""
     try:
         status = fetch(endpoint, SCHEDULER, node_id=_remote_id(node))
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return []
     moving = [
         f"Job {migration['job']} is migrating"
@@ -350,6 +350,6 @@ def _blocked_jobs(endpoint: AgentEndpoint, node: MemberStatus) -> list[tuple[str
     """Return (short ID, name, reason) of the jobs that cannot leave; empty if the request fails."""
     try:
         document = fetch(endpoint, JOBS_THAT_STAY, node["id"])
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return []
     return [(job["job"][-8:], job["name"], job["reason"]) for job in document["jobs"]]

@@ -373,7 +373,7 @@ def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec, job_id: str = "") -> Jo
         if job_id:
             return fetch(endpoint, CHECK_UPDATE, job_id, body=body, timeout_seconds=_CHECK_SECONDS)
         return fetch(endpoint, CHECK_JOB, body=body, timeout_seconds=_CHECK_SECONDS)
-    except (AgentRefused, AgentUnreachable):  # the submission reports any lasting error
+    except AgentRefused, AgentUnreachable:  # the submission reports any lasting error
         return None
 
 

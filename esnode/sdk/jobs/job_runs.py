@@ -41,7 +41,7 @@ def fetch_recipe(job: LocatedJob) -> Recipe | None:
     """Return what a job was submitted with; None if its node does not say."""
     try:
         document = fetch_job(job.owner.endpoint, job.id)
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return None
     if (spec := document["spec"]) is None:
         return None

@@ -129,7 +129,7 @@ def _last_contact(endpoint: "AgentEndpoint", node_id: str | None) -> str:
     """Say how long ago a node was last heard from; empty if that is unknown."""
     try:
         status = fetch(endpoint, CLUSTER_STATUS)
-    except (AgentRefused, AgentUnreachable):
+    except AgentRefused, AgentUnreachable:
         return ""
     for row in status["nodes"]:
         if row["id"] == node_id and row["last_heard_seconds"] is not None:

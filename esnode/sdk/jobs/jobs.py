@@ -6,7 +6,7 @@ node to node, to the job's last known location.
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from cluster.base import system
 from esnode.jobs.model.job_query import ID_CHARACTERS_MIN
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 JOB_SCHEMA = "esnode.job/"
 JOBS_SCHEMA = "esnode.jobs/"
 PATH = "/v1/jobs"
-_Job = TypeVar("_Job", bound=JobIdentity)
 TRACE_SCHEMA = "esnode.job_trace/"
 TRACE_SECONDS = 30.0
 """The agent queries nodes in turn and waits for unresponsive ones."""
@@ -97,7 +96,9 @@ def user_of(job: JobIdentity) -> str:
     return str(job.get("user") or "")
 
 
-def matching_jobs(jobs: Sequence[_Job], text: str, *, caller: str | None = None) -> list[_Job]:
+def matching_jobs[Job: JobIdentity](
+    jobs: Sequence[Job], text: str, *, caller: str | None = None
+) -> list[Job]:
     """Return the jobs that a name, an id or part of an id most likely refers to.
 
     The caller's jobs come first, even if they have ended. The default is this process's user.

@@ -8,7 +8,6 @@ The job's node carries out the migration; this module only requests it and polls
 import shlex
 import time
 from dataclasses import dataclass
-from typing import TypeVar
 
 from cluster.migration.effects import MigrationStep
 from esnode.base.clock import monotonic_seconds
@@ -38,7 +37,6 @@ PLACE_SECONDS = 60.0
 """The agent tries up to three destinations in turn, each with a timeout."""
 FOLLOW_SECONDS = 30.0
 COPY_OVER = (ReplacementStage.REPLACED, ReplacementStage.GIVEN_UP)
-_Document = TypeVar("_Document")
 """Final stages of a replica replacement: success, then failure."""
 
 
@@ -53,7 +51,7 @@ class MigrationPlan(Plan):
         """Ask the job's node for the possible destinations."""
         return self._send(PREVIEW_MIGRATION, dry_run=True)
 
-    def _send(self, route: Route[_Document], *, dry_run: bool) -> _Document:
+    def _send[Document](self, route: Route[Document], *, dry_run: bool) -> Document:
         body = {"dry_run": dry_run, **({"to": self.to} if self.to else {})}
         return fetch(
             self.job.owner.endpoint, route, self.job.id, body=body, timeout_seconds=PLACE_SECONDS

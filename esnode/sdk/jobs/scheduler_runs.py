@@ -1,7 +1,7 @@
 """Finds Slurm jobs and pods. A *run* is such a job's row for one node on which it runs or ran."""
 
 import re
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from esnode.model.documents.jobs import ListedJobRow
 from esnode.model.documents.migrations import SchedulerStatus
@@ -15,14 +15,13 @@ if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
 TIMEOUT_SECONDS = 60.0
-_Document = TypeVar("_Document")
 _JOB_ID = re.compile(r"\d+([_+]\d+)?|[a-z0-9-]+/[a-z0-9.-]+")
 """Matches a Slurm job ID (123, 123_4, 123+0) or a pod (NAMESPACE/POD)."""
 
 
-def fetch_optional(
-    endpoint: "AgentEndpoint", route: Route[_Document], query: Query | None = None
-) -> _Document | None:
+def fetch_optional[Document](
+    endpoint: "AgentEndpoint", route: Route[Document], query: Query | None = None
+) -> Document | None:
     """Fetch a document; None if the agent lacks the route, or is in no cluster."""
     from esnode.client import AgentRefused
     from esnode.client.routes import fetch

@@ -6,7 +6,7 @@ Meters on the feeds show whether they work.
 from abc import abstractmethod
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from cluster.power.domain_ids import domain_argument, is_rack_domain
 from cluster.power.ledger.fallback import Fallback, encode_fallback
@@ -92,18 +92,15 @@ class PlanWithFallback(Plan):
         return occupied_layout(config, layout) if config else layout
 
 
-_Plan = TypeVar("_Plan", bound=PlanWithFallback)
-
-
-def with_fallback(
+def with_fallback[PlanT: PlanWithFallback](
     session: Session,
-    plan: _Plan,
+    plan: PlanT,
     watts: int | Literal["none"] | None,
     feeds: str | Sequence[str],
     budget: tuple[int, int | None],
     keep_cut: bool,
     stated: Wiring | None = None,
-) -> _Plan:
+) -> PlanT:
     """Add a fallback to the plan of a budget and its peak. Without `feeds`, None keeps it.
 
     The text ``none`` removes the fallback. `feeds` alone restore the ratings of the `stated`

@@ -146,7 +146,7 @@ def _read(
         try:
             power = read_any_node_power(endpoint, [node])
             reports[node.node_id] = _report_of(power, node, record) if power else None
-        except (AgentRefused, AgentUnreachable, KeyError, TypeError):
+        except AgentRefused, AgentUnreachable, KeyError, TypeError:
             reports[node.node_id] = None
     return reports
 

@@ -72,7 +72,7 @@ def read_job_rows(endpoint: AgentEndpoint, subject: Subject) -> JobRows:
             may_be_standalone=True,
             job_id=subject.job_ids[0] if len(subject.job_ids) == 1 else "",
         )
-    except (AgentRefused, AgentUnreachable):  # an agent that runs no jobs
+    except AgentRefused, AgentUnreachable:  # an agent that runs no jobs
         return JobRows()
     job_ids = subject.job_ids or (subject.term,)
     rows = tuple(job for job in listing["jobs"] if job["id"] in job_ids)

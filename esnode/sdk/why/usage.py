@@ -27,7 +27,7 @@ def read_usage(endpoint: AgentEndpoint, subject: Subject, count: int) -> Usage:
             continue
         try:
             report = fetch_report(endpoint, job=job)
-        except (AgentRefused, AgentUnreachable):  # the rest of the answer is still useful
+        except AgentRefused, AgentUnreachable:  # the rest of the answer is still useful
             break
         if estimated := [row for row in report["rows"] if row["slowdown_ratio"] is not None]:
             rows += estimated

@@ -37,7 +37,7 @@ class KubeletCollector:
 
             answer = list_pod_resources(self._path, deadline_seconds=self._deadline_seconds)
             return AllocationReading(allocations=parse_pod_resources(answer))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             reason = f"no {self._path}: no kubelet runs here, or its directory is not mounted"
             raise CollectUnavailable(reason) from None
         except PermissionError:

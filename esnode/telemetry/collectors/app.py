@@ -102,7 +102,7 @@ def _parse_line(endpoint: str, number: int, line: str) -> ScrapedSample:
     try:
         (family,) = text_string_to_metric_families(line + "\n")
         (sample,) = family.samples
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         # The exception type depends on where the line is truncated.
         raise _malformed(endpoint, number, line) from None
     return ScrapedSample(name=sample.name, labels=sample.labels, value=sample.value)

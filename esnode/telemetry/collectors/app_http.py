@@ -116,7 +116,7 @@ class Scraper:
         if not is_usable:
             raise self._failed("not an http or https URL with a host")
 
-    def _make_client(self) -> "httpx.Client":
+    def _make_client(self) -> httpx.Client:
 
         import httpx
 
@@ -140,7 +140,7 @@ class Scraper:
             },
         )
 
-    def _follow(self, client: "httpx.Client", url: str) -> bytes:
+    def _follow(self, client: httpx.Client, url: str) -> bytes:
         """Fetch a URL, following redirects on the same server only."""
         for _ in range(REDIRECTS_MAX + 1):
             with client.stream("GET", url, headers=self._headers) as response:
@@ -159,7 +159,7 @@ class Scraper:
             url = str(target)
         raise self._failed(f"redirects more than {REDIRECTS_MAX} times")
 
-    def _take_body(self, response: "httpx.Response") -> bytes:
+    def _take_body(self, response: httpx.Response) -> bytes:
         if response.status_code != 200:
             status = f"status {response.status_code} {response.reason_phrase}".strip()
             kind = _Unauthorized if response.status_code == 401 else CollectFailed

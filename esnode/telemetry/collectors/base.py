@@ -5,12 +5,9 @@ nothing could be read. It keeps no history; `esnode.telemetry.derive` computes r
 """
 
 from collections.abc import Mapping
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from cluster.base.structs import dataclass
-
-Part = TypeVar("Part", covariant=True)
-Target = TypeVar("Target")
 
 
 class CollectFailed(Exception):
@@ -25,7 +22,7 @@ class CollectUnavailable(CollectFailed):
     """
 
 
-class Collector(Protocol[Part]):
+class Collector[Part](Protocol):
     """A collector with a single blocking read."""
 
     @property
@@ -39,7 +36,7 @@ class Collector(Protocol[Part]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Discovery(Generic[Part, Target]):
+class Discovery[Part, Target]:
     """A fan-out collector's discovery result: a shared reading and the targets to read."""
 
     part: Part
@@ -47,7 +44,7 @@ class Discovery(Generic[Part, Target]):
     """Arguments for `read`, keyed by mount point, GPU UUID or URL."""
 
 
-class FanOutCollector(Protocol[Part, Target]):
+class FanOutCollector[Part, Target](Protocol):
     """A collector with one worker per target, so that a hung target cannot block the others."""
 
     @property

@@ -82,7 +82,7 @@ def is_adjtimex_fatal() -> bool:
     command = (sys.executable, "-I", "-S", "-c", _PROBE)
     try:
         probe = subprocess.run(command, capture_output=True, timeout=_PROBE_SECONDS, check=False)
-    except (OSError, subprocess.TimeoutExpired):  # unknown, so assume the worst
+    except OSError, subprocess.TimeoutExpired:  # unknown, so assume the worst
         return True
     return probe.returncode == -signal.SIGSYS
 

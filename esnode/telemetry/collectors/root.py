@@ -2,14 +2,11 @@
 
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 from cluster.base.structs import dataclass
 from esnode.drivers.files import Unreadable, list_folder, read_text
 from esnode.model.readings.host import Absence
 from esnode.telemetry.collectors.base import CollectFailed
-
-Value = TypeVar("Value")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +30,7 @@ class HostRoot:
         return f"{os.fspath(self.rootfs).rstrip('/')}{mountpoint}" or "/"
 
 
-def read_section(
+def read_section[Value](
     path: str, parse: Callable[[str], Value | None], *, what: str, absent: list[Absence]
 ) -> Value | None:
     """Read and parse a file; on failure, append the reason to `absent` and return None."""

@@ -1,18 +1,16 @@
 """Arithmetic for counters that reset, wrap around or decrease slightly."""
 
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass
 from esnode.model.readings.sample import Sample
-
-T = TypeVar("T")
 
 STEP_BACK_TOLERANCE_SECONDS = 1.0
 """The kernel's per-CPU idle and iowait seconds step back by some ticks (node_exporter#1686)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Span(Generic[T]):
+class Span[T]:
     """Two successive samples of one source."""
 
     before: T
@@ -20,7 +18,7 @@ class Span(Generic[T]):
     seconds: float
 
 
-class SpanTracker(Generic[T]):
+class SpanTracker[T]:
     """Pairs each new sample with the previous one."""
 
     def __init__(self) -> None:

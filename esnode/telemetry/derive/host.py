@@ -110,7 +110,7 @@ def _rate(span: Span[NetworkReading] | Span[MemoryReading] | None, counter: str)
 
 def _monotonic_times(before: CpuTimes, now: CpuTimes) -> CpuTimes:
     # Hot path: 256 CPUs with ten modes, of which hardly any ever steps back.
-    if len(before) != len(now) or all(map(le, before, now)):
+    if len(before) != len(now) or all(map(le, before, now, strict=False)):
         return now
     return tuple(
         suppress_small_decrease(old, new, STEP_BACK_TOLERANCE_SECONDS)

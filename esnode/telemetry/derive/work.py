@@ -10,7 +10,6 @@ series.
 
 import heapq
 from collections.abc import Hashable, Iterable, Iterator, Mapping
-from typing import TypeVar
 
 from cluster.base.structs import dataclass
 from esnode.model.readings.sample import Reading
@@ -23,8 +22,6 @@ HYSTERESIS_FACTOR = 1.5
 MEMORY_WEIGHT = 0.5
 """Ranking weight of memory relative to CPU time."""
 _ENERGY_ZONES = ("package", "dram")
-
-Unit = TypeVar("Unit", GroupReading, ProcessReading)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,7 +123,7 @@ class CgroupDeriver:
     def _energy_of(self, unit: GroupReading | ProcessReading) -> float | None:
         return self._joules.get(_key(unit))
 
-    def _largest(
+    def _largest[Unit: (GroupReading, ProcessReading)](
         self, units: Iterable[Unit], deltas: Mapping[Hashable, float], count_max: int
     ) -> list[Unit]:
         """Return the workloads with the largest shares of CPU time and memory."""

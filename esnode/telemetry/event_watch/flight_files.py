@@ -42,7 +42,7 @@ def load_recording(folder: Path, event_id: int) -> FlightDocument | None:
     """Return an event's recording; ``None`` if it is missing or unreadable."""
     try:
         document = json.loads((folder / FOLDER / f"{event_id}.json").read_bytes())
-    except (OSError, ValueError, RecursionError):
+    except OSError, ValueError, RecursionError:
         return None
     is_ours = isinstance(document, dict) and document.get("schema") == SCHEMA
     return cast("FlightDocument", document) if is_ours else None

@@ -83,7 +83,7 @@ class LogClocks:
 
 def open_log(
     path: str, boot_id: str, position: KernelLogPosition | None, clocks: LogClocks
-) -> "DeviceLog | FileLog":
+) -> DeviceLog | FileLog:
     """Open the log and resume at `position`; raise `KernelLogUnavailable` on failure."""
     try:
         handle = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -338,7 +338,7 @@ def read_date(text: str, now: float) -> float | None:
     """
     try:
         return datetime.fromisoformat(text.replace(",", ".")).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     year = time.localtime(now).tm_year
     for dated, form in (
@@ -348,7 +348,7 @@ def read_date(text: str, now: float) -> float | None:
     ):
         try:
             seconds = time.mktime(time.strptime(dated, form))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
         if seconds <= now + _AHEAD_SECONDS:
             return seconds
@@ -358,5 +358,5 @@ def read_date(text: str, now: float) -> float | None:
 def _short_hash(text: bytes) -> str:
     try:
         return hashlib.blake2b(text, digest_size=8).hexdigest()
-    except (TypeError, ValueError):  # FIPS mode
+    except TypeError, ValueError:  # FIPS mode
         return hashlib.sha256(text).hexdigest()[:16]

@@ -6,7 +6,7 @@ like a collector.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import structlog
 import trio
@@ -38,7 +38,6 @@ LISTEN_SECONDS = 10.0
 """Time that the listener thread waits for events before returning to the event loop."""
 DEADLINE_SECONDS = 15.0
 
-T = TypeVar("T")
 FindingsHandler = Callable[[list[Finding]], None]
 
 
@@ -50,7 +49,7 @@ class SourceHealth:
         self._status = SourceStatus(collector=name)
         self._started_at: float | None = None
 
-    async def call(self, function: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
+    async def call[T](self, function: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
         """Run a call in a thread, abandoning the thread on cancellation."""
         self._started_at = self._clock()
         try:

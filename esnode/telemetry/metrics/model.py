@@ -39,7 +39,7 @@ class MeterStats:
     is_rack_up: bool | None = None
     rack_watts: float | None = None
     unaccounted_watts: float | None = None
-    domains: tuple["MeterStats", ...] = ()
+    domains: tuple[MeterStats, ...] = ()
     """The same totals for each row or feed that has its own meters."""
 
 

@@ -220,7 +220,7 @@ class Renderer:
         self._last: MetricsView | None = None
         self._names = frozenset(name for metric in metrics for name in (metric.name, metric.family))
 
-    def render(self, view: MetricsView) -> "Exposition":
+    def render(self, view: MetricsView) -> Exposition:
         """Render one tick, recording dropped series in `view.dropped`."""
         view.dropped.now.clear()
         changed = changed_names(self._last, view)

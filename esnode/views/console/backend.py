@@ -37,7 +37,7 @@ class ActionFailed(Exception):
 class _LogFollower:
     """Keeps the latest output lines of a process."""
 
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
         self.lines: deque[Document] = deque(maxlen=LOG_LINES_MAX)
         self.finished = in_thread(self._read)
@@ -123,7 +123,7 @@ class Backend:
             raise ActionFailed(output or f"The command exited with status {process.returncode}.")
         return output
 
-    def _start(self, arguments: Sequence[str]) -> "subprocess.Popen[str]":
+    def _start(self, arguments: Sequence[str]) -> subprocess.Popen[str]:
         """Start an `esnode` command.
 
         The last argument is a name that came from another node, so it must not become an option.

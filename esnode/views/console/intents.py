@@ -1,9 +1,9 @@
 """What a key does on a table row. Screens return these values, and the application acts on them."""
 
 from collections.abc import Callable, Mapping
-from typing import Generic, NamedTuple
+from typing import NamedTuple
 
-from esnode.views.text.tables.rows import RowT_contra
+from esnode.views.text.tables.rows import AnyRow
 
 
 class Subject(NamedTuple):
@@ -47,11 +47,11 @@ class SetSwitches(NamedTuple):
 Intent = Route | Expand | RunCommand | SetSwitches
 
 
-class RowKey(NamedTuple, Generic[RowT_contra]):
+class RowKey[RowT: AnyRow = AnyRow](NamedTuple):
     """A key that applies to the selected row."""
 
     key: str
     label: str
-    intent: Callable[[RowT_contra], Intent | None]
+    intent: Callable[[RowT], Intent | None]
     writes: bool = False
     """Hidden and ignored in a read-only console."""

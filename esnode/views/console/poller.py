@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from esnode.base.clock import monotonic_seconds
 from esnode.client import AgentRefused
@@ -20,10 +20,9 @@ from esnode.views.overview.deadline import in_thread
 
 BATCH_SECONDS = 0.15
 """Responses that arrive within this time are drawn together."""
-T = TypeVar("T")
 
 
-async def in_background(call: Callable[[], T]) -> T:
+async def in_background[T](call: Callable[[], T]) -> T:
     """Await a blocking call that must not delay the exit."""
     return await asyncio.wrap_future(in_thread(call))
 

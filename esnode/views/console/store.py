@@ -3,7 +3,7 @@
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from esnode.base.clock import unix_seconds
 from esnode.model.documents.cluster import Alert, ClusterStatus
@@ -26,13 +26,11 @@ SAMPLES_MAX = 300
 """The most samples that a `Trend` keeps."""
 UNUSED_SECONDS = 600.0
 """Responses and samples that no screen has used for this long are dropped."""
-_Document = TypeVar("_Document")
-_Other = TypeVar("_Other")
 _WATCH_INTERVALS = 3
 """Refresh intervals between the requests of a watched query."""
 
 
-class Query(NamedTuple, Generic[_Document]):
+class Query[DocumentT](NamedTuple):
     """A document that the console polls while a screen uses it."""
 
     path: str
@@ -45,12 +43,12 @@ class Query(NamedTuple, Generic[_Document]):
     """For history: how far back each request reaches."""
 
     @staticmethod
-    def of(
-        route: routes.Route[_Other],
+    def of[Other](
+        route: routes.Route[Other],
         *segments: str,
         query: routes.Query | None = None,
         seconds: float | None = None,
-    ) -> "Query[_Other]":
+    ) -> Query[Other]:
         """Return the query of a route, whose document may have any version of its schema."""
         schema = route.schema.rstrip("0123456789")
         return Query(route.target(*segments, query=query), schema, seconds=seconds)
@@ -128,9 +126,9 @@ class Store:
     """The document that `_alerts` was computed from."""
     _alerts: list[Alert] = field(default_factory=list, init=False)
 
-    def document(self, query: Query[_Document]) -> _Document | None:
+    def document[DocumentT](self, query: Query[DocumentT]) -> DocumentT | None:
         """Return the latest response to a query; None if there is none."""
-        return cast("_Document | None", self.entries[query].document or None)
+        return cast("DocumentT | None", self.entries[query].document or None)
 
     @property
     def cluster(self) -> ClusterStatus | None:
@@ -204,16 +202,16 @@ class View:
     is_narrow: bool = False
     """Whether the terminal is so small that a screen should put its essentials first."""
 
-    def of_node(self, query: Query[_Document]) -> Query[_Document]:
+    def of_node[DocumentT](self, query: Query[DocumentT]) -> Query[DocumentT]:
         """Direct a query to the node that the user has opened."""
         return query._replace(node=self.route.node.id) if self.route.node else query
 
-    def read(self, query: Query[_Document]) -> _Document | None:
+    def read[DocumentT](self, query: Query[DocumentT]) -> DocumentT | None:
         """Return the latest document; None if there is none."""
         self.used.add(query)
         return self.store.document(query)
 
-    def read_slowly(self, query: Query[_Document]) -> _Document | None:
+    def read_slowly[DocumentT](self, query: Query[DocumentT]) -> DocumentT | None:
         """Like `read`, but poll less often: for a document that is costly or changes slowly."""
         self.watched.add(query)
         return self.store.document(query)
@@ -231,7 +229,7 @@ class View:
         read = self.read_slowly if query in self.watched else self.read
         return "" if read(query) else self.store.entries[query].error or "Loading…"
 
-    def require(self, query: Query[_Document]) -> _Document:
+    def require[DocumentT](self, query: Query[DocumentT]) -> DocumentT:
         """Return the latest document, or raise `Unavailable`."""
         reason = self.why_missing(query)
         if reason or (document := self.read(query)) is None:

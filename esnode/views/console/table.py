@@ -4,7 +4,6 @@ import re
 import textwrap
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Generic, TypeVar
 
 from rich.segment import Segment
 
@@ -23,11 +22,10 @@ from esnode.views.text.tables.filter import (
     parse_filter,
     sort_rows,
 )
-from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.rows import AnyRow
 from esnode.views.text.tables.table import fit_columns
 from esnode.views.text.text import COLUMN_GAP
 
-T = TypeVar("T")
 _GUTTER = 3
 """The cells to the left of the first column, for the selection arrow and the severity mark."""
 _GRAPHIC_CELLS_MIN = 14
@@ -41,7 +39,7 @@ _COMPARISON = re.compile(r"\s*(?:not\s+)?([A-Za-z%]+)\s*(?:!=|[=<>~])")
 
 
 @dataclass(eq=False)
-class Table(Panel, Generic[RowT]):
+class Table[RowT: AnyRow = AnyRow](Panel):
     """Rows that can be selected, filtered and sorted.
 
     A screen creates its tables anew on every refresh. `attach` then applies the user's filter,
@@ -104,7 +102,7 @@ class Table(Panel, Generic[RowT]):
     def _identity_of(self, row: RowT) -> object:
         return row.get(self.identity) if isinstance(self.identity, str) else self.identity(row)
 
-    def _cached(self, key: Hashable, derive: Callable[[RowT], T]) -> Callable[[RowT], T]:
+    def _cached[T](self, key: Hashable, derive: Callable[[RowT], T]) -> Callable[[RowT], T]:
         """Return `derive` with a cache per row, which lasts until a refresh replaces the rows."""
         cache: dict[int, T] = self.state.cache.setdefault(key, {})
         return lambda row: cache.get(id(row)) or cache.setdefault(id(row), derive(row))

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from esnode.base.clock import monotonic_seconds
 from esnode.drivers.ipmi import ProcessRunner, ProcessUnavailable
@@ -18,7 +18,6 @@ from esnode.views.text.cluster_text import cut
 
 PROBE_SECONDS = 2.0
 OUTPUT_BYTES_MAX = 4 << 20
-T = TypeVar("T")
 
 
 class ProbeFailed(Exception):
@@ -41,7 +40,7 @@ class Probes:
         self._deadline = monotonic_seconds() + PROBE_SECONDS + 0.2
         self._running = {name: call for name, call in self._running.items() if not call.done()}
 
-    def start(self, name: str, probe: Callable[[], T]) -> Callable[[], T]:
+    def start[T](self, name: str, probe: Callable[[], T]) -> Callable[[], T]:
         """Start a probe. The returned function waits for the result, or raises `ProbeFailed`."""
         if name not in self._running:
             self._running[name] = in_thread(probe)
@@ -64,7 +63,7 @@ class Probes:
         return result
 
 
-def in_thread(call: Callable[[], T]) -> Future[T]:
+def in_thread[T](call: Callable[[], T]) -> Future[T]:
     """Run a call in a daemon thread. Unlike an executor's threads, it cannot delay the exit."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()

@@ -12,7 +12,7 @@ from esnode.base.times import utc_text
 from esnode.model.documents.overview import NodeOverview, OverviewSections
 from esnode.views.overview import disks, engines, gpus, logs, peers, service
 from esnode.views.overview.deadline import ProbeFailed, Probes
-from esnode.views.overview.model import SCHEMA, Engine, F, Gpu, Section, Target
+from esnode.views.overview.model import SCHEMA, Engine, Finding, Gpu, Section, Target
 
 
 def gather(target: Target, probes: Probes) -> NodeOverview:
@@ -56,7 +56,7 @@ def gather(target: Target, probes: Probes) -> NodeOverview:
     }
 
 
-def _merged(*results: Callable[[], Section[F]]) -> Section[F]:
+def _merged[F: Finding](*results: Callable[[], Section[F]]) -> Section[F]:
     """Wait for each result and join them into one section. A failed probe becomes a note."""
     merged: Section[F] = Section()
     for result in results:

@@ -41,9 +41,9 @@ def parse_nvidia(output: str) -> list[Gpu]:
     gpus = []
     try:
         for index, uuid, name, *cells in csv.reader(output.splitlines(), skipinitialspace=True):
-            busy, used, total, celsius, draw, cap = map(_number, cells, _SCALES)
+            busy, used, total, celsius, draw, cap = map(_number, cells, _SCALES, strict=False)
             gpus.append(Gpu(int(index), uuid, name, busy, used, total, celsius, draw, cap))
-    except (ValueError, csv.Error):
+    except ValueError, csv.Error:
         raise ProbeFailed(_UNEXPECTED) from None
     return gpus
 

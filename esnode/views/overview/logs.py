@@ -56,7 +56,7 @@ def _log_file(target: Target) -> Path | None:
             path = Path(f"/proc/{int(agent['pid'])}/fd/2")
     try:
         return path if stat.S_ISREG(path.stat().st_mode) else None
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

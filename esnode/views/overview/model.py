@@ -1,7 +1,7 @@
 """Inputs and results of the node overview. Field names are the keys of its JSON document."""
 
 from pathlib import Path
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 from msgspec import Struct, field
 
@@ -98,10 +98,7 @@ class LogWarning(Finding):
     count: int = 1
 
 
-F = TypeVar("F", bound=Finding)
-
-
-class Section(Struct, Generic[F]):
+class Section[F: Finding](Struct):
     """The result of one probe."""
 
     rows: list[F] = field(default_factory=list)

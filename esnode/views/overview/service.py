@@ -36,7 +36,7 @@ def read_unit(target: Target) -> Section[Check]:
         if changed := int(unit["StateChangeTimestampMonotonic"]):
             state += f" for {duration(max(0, monotonic_seconds() - changed / 1e6))}"
         state += f", {unit.get('NRestarts', '-')} restarts, last result {unit['Result']}"
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ProbeFailed("systemctl: unexpected output") from None
     is_active = unit["ActiveState"] == "active"
     return Section([Check("service", state, level="ok" if is_active else "critical")])

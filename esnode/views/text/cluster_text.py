@@ -76,7 +76,7 @@ def whole_figure(given: object) -> float | None:
     return None if find(given, "estimated") is True else figure(find(given, "value"))
 
 
-def partial_count(total: "Quantity") -> str:
+def partial_count(total: Quantity) -> str:
     """Return ``2/3`` for a total over two of three nodes; empty for a complete one."""
     return f"{total['known_count']}/{total['node_count']}" if "known_count" in total else ""
 

@@ -26,7 +26,7 @@ def evidence_text(decision: ControlDecision) -> str:
     return ", ".join(decision["evidence"]).replace(f"({decision['target']}, ", "(")
 
 
-def format_entry(entry: "AuditEntry", *, as_json: bool = False) -> str:
+def format_entry(entry: AuditEntry, *, as_json: bool = False) -> str:
     """Format an audit entry as text or JSON."""
     if as_json:
         return json.dumps(dict(entry.fields))
@@ -45,7 +45,7 @@ def format_entry(entry: "AuditEntry", *, as_json: bool = False) -> str:
     return one_line("  ".join(word for word in words if word))
 
 
-def _evidence_line(entry: "AuditEntry") -> str:
+def _evidence_line(entry: AuditEntry) -> str:
     """Format the evidence of an audit entry."""
     evidence = entry.fields.get("evidence")
     facts = evidence if isinstance(evidence, list) else []

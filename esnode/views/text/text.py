@@ -5,7 +5,7 @@ Text may come from other users or nodes, so control characters are replaced befo
 
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TypeVar, cast
+from typing import cast
 
 import click
 
@@ -90,12 +90,9 @@ def one_line(text: str) -> str:
     return printable(text).replace("\n", "?")
 
 
-_Document = TypeVar("_Document")
-
-
-def sanitize_document(document: _Document) -> _Document:
+def sanitize_document[Document](document: Document) -> Document:
     """Apply `one_line` to every string of a JSON document."""
-    return cast("_Document", _sanitized(document))
+    return cast("Document", _sanitized(document))
 
 
 def _sanitized(value: object) -> object:

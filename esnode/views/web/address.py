@@ -34,7 +34,7 @@ class Address(NamedTuple):
     """Of the event list: only events before this Unix time in milliseconds."""
 
     @classmethod
-    def parse(cls, query: Mapping[str, str]) -> "Address":
+    def parse(cls, query: Mapping[str, str]) -> Address:
         """Read a query string. An unknown period or measure is replaced by the default.
 
         The page is chosen by the first parameter that is present: `view`, `job`, `node`, `rack`.

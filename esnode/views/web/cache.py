@@ -3,21 +3,18 @@
 import math
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 import trio
 
-T = TypeVar("T")
-
 
 @dataclass(slots=True)
-class _Entry(Generic[T]):
+class _Entry[T]:
     lock: trio.Lock = field(default_factory=trio.Lock)
     value: T | None = None
     expires_at: float = -math.inf
 
 
-class ExpiringCache(Generic[T]):
+class ExpiringCache[T]:
     """Builds a value at most once per lifetime. Concurrent callers wait for the same build."""
 
     def __init__(self, entries_max: int) -> None:

@@ -39,7 +39,7 @@ class LocalClock:
         try:
             at = datetime.fromisoformat(moment).timestamp() if isinstance(moment, str) else moment
             local = datetime.fromtimestamp(at, self.zone)
-        except (ValueError, OverflowError, OSError):  # a peer's clock can be anywhere
+        except ValueError, OverflowError, OSError:  # a peer's clock can be anywhere
             return None
         time = f"{local:%H:%M:%S}" if with_seconds else f"{local:%H:%M}"
         if local.date() == self._now.date():
@@ -62,5 +62,5 @@ def _load_zone(cookie: str) -> tzinfo:
         return UTC
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):  # containers and Windows often lack the zone database
+    except KeyError, ValueError, OSError:  # containers and Windows often lack the zone database
         return timezone(timedelta(minutes=int(offset_minutes)))

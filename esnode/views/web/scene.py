@@ -8,7 +8,7 @@ It names the other racks under `summarized_racks`.
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import quote
 
 import trio
@@ -31,7 +31,6 @@ from esnode.views.web.address import CHART_SECONDS, USAGE_SECONDS, Address, link
 from esnode.views.web.documents import Answer, PublicDocuments
 from esnode.views.web.local_time import LocalClock
 
-_Document = TypeVar("_Document")
 ASKED_NODES_MAX = 64
 """Listing GPUs and jobs takes a request to every node. A larger cluster is listed by rack."""
 _CHART_POINTS = 150
@@ -133,9 +132,9 @@ class Scene:
         """Return a document; empty if it was not read, or is unavailable."""
         return self.answers.get(name, _NOTHING).document
 
-    def document_of(self, name: str, route: Route[_Document]) -> _Document | None:
+    def document_of[Document](self, name: str, route: Route[Document]) -> Document | None:
         """Return the document that was read from `route` under this name; None if there is none."""
-        return cast("_Document | None", self.document(name) or None)
+        return cast("Document | None", self.document(name) or None)
 
     @property
     def cluster(self) -> ClusterStatus | None:

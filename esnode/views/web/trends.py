@@ -33,14 +33,14 @@ class Stored(NamedTuple):
         """The times of the points. The series of one document share their steps."""
         return {at for at, _ in self.points}
 
-    def covers(self, coarser: "Stored") -> bool:
+    def covers(self, coarser: Stored) -> bool:
         """Whether this series has no gap, and begins as early as a coarser one."""
         times = sorted(self.times)
         if coarser.points and (not times or times[0] > min(coarser.times) + coarser.step_seconds):
             return False
         return all(later - earlier <= _GAP_SECONDS for earlier, later in pairwise(times))
 
-    def with_gaps_at(self, times: Set[float]) -> "Stored":
+    def with_gaps_at(self, times: Set[float]) -> Stored:
         """Return the series with a gap at each of these times, in place of any value."""
         values = dict(self.points) | dict.fromkeys(times)
         return self._replace(points=sorted(values.items()))

@@ -164,7 +164,7 @@ class Plant:
             job.step(limits, self.readings)
         self.gpu_watts.append(sum(reading.watts for reading in self.readings))
 
-    def play(self, rows: Iterable[Sequence[float]]) -> "Plant":
+    def play(self, rows: Iterable[Sequence[float]]) -> Plant:
         """Advance one step for each row of limits."""
         for limits in rows:
             self.step(limits)

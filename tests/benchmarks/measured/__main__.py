@@ -77,7 +77,7 @@ def run_case(case, cache):
 
     def draw_ratios(set_up):
         rows = zip(trace.rows, limits[set_up], strict=True)
-        return [inlet_watts(sum(map(min, *row)), GPUS) / budget_watts for row in rows]
+        return [inlet_watts(sum(map(min, *row, strict=False)), GPUS) / budget_watts for row in rows]
 
     minute_watts = demand_score.highest_minute_watts(trace, limits["peak"], REALISTIC)
     return Result(

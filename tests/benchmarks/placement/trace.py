@@ -17,7 +17,6 @@ their maximum.
 
 import random
 from dataclasses import dataclass
-from typing import TypeVar
 
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO, GpuModel
 from esnode.jobs.placement.rules.request import ResourceRequest
@@ -35,7 +34,6 @@ GPU_COUNTS = {0: 0.05, 1: 0.4, 2: 0.15, 4: 0.15, 8: 0.25}
 LOADS = {"compute": 0.35, "mixed": 0.35, "decode": 0.3}
 LATENCIES = {"low": 0.3, "medium": 0.5, "high": 0.2}
 GIB = 1024**3
-Choice = TypeVar("Choice", int, str)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,5 +108,5 @@ def budgets(machines: list[Node]) -> dict[str, float]:
     return {rack: BUDGET_RATIO * watts for rack, watts in sums.items()}
 
 
-def _drawn(rng: random.Random, weights: dict[Choice, float]) -> Choice:
+def _drawn[Choice: (int, str)](rng: random.Random, weights: dict[Choice, float]) -> Choice:
     return rng.choices(list(weights), list(weights.values()))[0]

@@ -156,7 +156,7 @@ class Replay(ABC):
         for job in jobs:
             self.later(job.at_seconds, partial(self.submit, job))
 
-    def run(self) -> "Replay":
+    def run(self) -> Replay:
         while self._events:
             self.now, _, event = heapq.heappop(self._events)
             event()

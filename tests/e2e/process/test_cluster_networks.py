@@ -241,7 +241,7 @@ def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
         assert "Traceback" not in second.process.log_path.read_text()
 
 
-def occupy_port(machine: NamespaceHost, stack: ExitStack) -> "subprocess.Popen[bytes]":
+def occupy_port(machine: NamespaceHost, stack: ExitStack) -> subprocess.Popen[bytes]:
     """Start another program that occupies the gossip port."""
     script = (
         "import socket,time; s=socket.socket(socket.AF_INET, socket.SOCK_DGRAM);"

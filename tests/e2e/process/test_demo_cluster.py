@@ -17,7 +17,7 @@ from tests.support.harness.programs import dies
 pytestmark = pytest.mark.process
 
 
-def started_demo(folder: Path, *arguments: str) -> "subprocess.Popen[str]":
+def started_demo(folder: Path, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "esnode", "demo", "--hardware", "h100x1", *arguments],
         stdout=subprocess.PIPE,

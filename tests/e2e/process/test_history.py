@@ -145,7 +145,7 @@ def test_a_full_disk_pauses_only_the_recording(tmp_path):
 def is_aborted(response):
     try:
         response.read(50 * MIB)
-    except (IncompleteRead, ConnectionError):
+    except IncompleteRead, ConnectionError:
         return True
     return False
 

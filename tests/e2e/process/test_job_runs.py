@@ -164,6 +164,18 @@ def test_non_utf8_arguments_reach_the_program_unchanged(place):
     assert place.path(job, "output.log").read_bytes() == odd.encode(errors="surrogateescape")
 
 
+def interpreter_kibibytes():
+    """Return the memory of this Python with the standard modules that a supervisor needs."""
+    program = "import ctypes, json, socket, subprocess, typing\n"
+    program += "typing.NamedTuple('A', []); print(); input()"
+    command = sys.executable, "-I", "-S", "-u", "-c", program
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as python:
+        python.stdout.readline()
+        memory = memory_kibibytes(python.pid)
+        python.communicate(b"\n")
+    return memory["Anonymous"]
+
+
 def test_supervisor_uses_little_memory_and_is_idle(place):
     job = place.bash("sleep 600")
     place.wait_for_phase(job, "running")
@@ -174,7 +186,7 @@ def test_supervisor_uses_little_memory_and_is_idle(place):
     time.sleep(5)
 
     assert cpu_seconds(supervisor) - used_before <= 0.02
-    assert memory_kibibytes(supervisor)["Rss"] <= 12 * 1024
+    assert memory_kibibytes(supervisor)["Anonymous"] <= interpreter_kibibytes() + 2560
 
 
 @pytest.mark.parametrize("place", ["any"], ids=["cgroups"], indirect=True)

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 from esnode.model.readings.gpu import GpuInventory, GpuReading
 from esnode.model.readings.host import CpuReading
@@ -10,13 +9,11 @@ from esnode.model.readings.power import PowerReading, RaplZoneReading
 from esnode.model.readings.sample import Reading, Sample, SourceState, SourceStatus
 from tests.support.builders.snapshots import gpu_identity, gpu_uuid
 
-T = TypeVar("T")
-
 STALE_SECONDS = 17.0
 """The default age at which a reading is stale: three intervals of 5 s and a deadline of 2 s."""
 
 
-def sample(value: T, at: float, *, stale: float = STALE_SECONDS) -> Sample[T]:
+def sample[T](value: T, at: float, *, stale: float = STALE_SECONDS) -> Sample[T]:
     return Sample(value=value, taken_at_seconds=at, stale_after_seconds=stale)
 
 

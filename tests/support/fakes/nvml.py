@@ -61,7 +61,7 @@ class StandInNvml:
         self.is_sram_threshold_exceeded = False
         self._symbols: dict[str, _Symbol] = {}
 
-    def __getattr__(self, name: str) -> "_Symbol":
+    def __getattr__(self, name: str) -> _Symbol:
         if not name.startswith("nvml") or name in self.missing:
             raise AttributeError(name)
         if name not in self._symbols:

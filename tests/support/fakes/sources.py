@@ -65,7 +65,7 @@ class Hang:
     def release(self) -> None:
         self._gate.set()
 
-    def __enter__(self) -> "Hang":
+    def __enter__(self) -> Hang:
         return self
 
     def __exit__(self, *_: object) -> None:

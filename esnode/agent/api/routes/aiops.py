@@ -19,19 +19,19 @@ if TYPE_CHECKING:
 _OFF = "AIOps is off. Set enable_aiops = true and restart the agent."
 
 
-def _decode_report(data: bytes) -> "Report":
+def _decode_report(data: bytes) -> Report:
     from esnode.insights.aiops.reports import Report  # a node without AIOps does not load it
 
     return msgspec.json.decode(data, type=Report)
 
 
-AIOPS: "Call[None, Report]" = Call("aiops", NOTHING, Codec(msgspec.json.encode, _decode_report))
+AIOPS: Call[None, Report] = Call("aiops", NOTHING, Codec(msgspec.json.encode, _decode_report))
 
 
 class AiopsApi:
     """Serves the results of `service`, which is None while AIOps is off."""
 
-    def __init__(self, service: "AiopsService | None", peers: ClusterPeers) -> None:
+    def __init__(self, service: AiopsService | None, peers: ClusterPeers) -> None:
         self._service = service
         self._peers = peers
         self._querying = trio.Lock()
@@ -52,7 +52,7 @@ class AiopsApi:
             reports |= {peer.name: report for peer, report in replies}
         return describe_reports(reports, unreachable)
 
-    def answer(self, peer: NodeIdentity, request: None) -> "Report":
+    def answer(self, peer: NodeIdentity, request: None) -> Report:
         """Serve a peer's query."""
         if self._service is None:  # the reader gives the report's other keys their defaults
             return cast("Report", {"warnings": [_OFF]})

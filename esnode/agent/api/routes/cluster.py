@@ -137,6 +137,6 @@ def _log_steps(cluster_service: ClusterService, after: str | None) -> Steps[Oper
     }
 
 
-def follow(events: ClusterEvents, after: int) -> AsyncGenerator[bytes, None]:
+def follow(events: ClusterEvents, after: int) -> AsyncGenerator[bytes]:
     """Yield the stored events after an id, then new ones, as server-sent events."""
     return follow_feed(events.newer, after, KEEP_ALIVE_SECONDS)

@@ -3,7 +3,7 @@
 import json
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, TypeVar, cast
+from typing import Annotated, Any, cast
 
 import msgspec
 import trio
@@ -55,7 +55,6 @@ from esnode.model.routes.route import Interface, Route
 
 AUDIT_ENTRIES_MAX = 200
 _SEARCH_CHARACTERS_MAX = 256
-_Found = TypeVar("_Found", FoundJobs, JobLocations)
 
 
 class _FindOptions(msgspec.Struct):
@@ -63,9 +62,9 @@ class _FindOptions(msgspec.Struct):
     wait: Annotated[float, msgspec.Meta(gt=0, le=60)] = 15.0
 
 
-async def _visible_part(
-    request: Request, route: Route[_Found], found: _Found, words: str
-) -> _Found:
+async def _visible_part[Found: (FoundJobs, JobLocations)](
+    request: Request, route: Route[Found], found: Found, words: str
+) -> Found:
     """Hide the names in other users' jobs if the caller may not see them.
 
     A name that the caller has given stays, because the command selects the job by that name.
@@ -84,7 +83,7 @@ async def _visible_part(
         for job, visible_job in zip(jobs, visible.get(key, []), strict=True):
             if job["name"] in given_names:
                 visible_job["name"] = job["name"]
-    return cast("_Found", visible)
+    return cast("Found", visible)
 
 
 def add_forwarding_routes(app: App, job_service: ClusterJobService, audit_folder: Path) -> None:

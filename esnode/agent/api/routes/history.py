@@ -7,7 +7,7 @@ import difflib
 import math
 from collections.abc import AsyncGenerator, Callable, Iterator
 from functools import partial
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 import trio
@@ -24,8 +24,6 @@ from esnode.insights.history.series import parse_selectors
 from esnode.model.documents.history import HistoryPeriod
 from esnode.model.routes.node import DEMAND, HISTORY, HISTORY_EXPORT
 from esnode.telemetry.metrics import OPENMETRICS
-
-T = TypeVar("T")
 
 QUERIES_MAX = 4
 """Of each route; further requests wait."""
@@ -97,7 +95,7 @@ class HistoryApi:
         await self._run(lambda: connect(self._recorder.folder).close())
         is_openmetrics = options.format == "openmetrics"
 
-        async def stream() -> AsyncGenerator[bytes, None]:
+        async def stream() -> AsyncGenerator[bytes]:
             export = await self._admit_export()
             try:
                 export.pieces = formats.export(
@@ -164,7 +162,7 @@ class HistoryApi:
         except BadValue as error:
             raise BadQuery(f"{shortened(metrics)!r} {error}") from None
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         try:
             return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
         except STORAGE_ERRORS as error:

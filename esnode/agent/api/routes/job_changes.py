@@ -2,7 +2,7 @@
 
 import json
 from contextlib import suppress
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 import trio
@@ -29,7 +29,6 @@ _AUDITED_JOBS_MAX = 250
 _CONFIRM_SECONDS = 15.0
 """For all jobs together; shorter than the client's timeout."""
 _Text = Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
-_Body = TypeVar("_Body")
 
 
 class _TimeLimit(msgspec.Struct, forbid_unknown_fields=True):
@@ -114,7 +113,7 @@ async def _set_time_limits(
     return changed
 
 
-async def _body_as(request: Request, kind: type[_Body]) -> _Body:
+async def _body_as[Body](request: Request, kind: type[Body]) -> Body:
     try:
         # `json_body` has its own type of float, which msgspec does not convert.
         return msgspec.json.decode(json.dumps(await json_body(request)), type=kind)

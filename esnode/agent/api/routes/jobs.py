@@ -411,7 +411,7 @@ async def owner_of(caller: Caller) -> Owner:
     name = await name_of(caller.uid)
     try:
         groups = tuple(await run_user_lookup(partial(os.getgrouplist, name, caller.gid)))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         groups = (caller.gid,)
     except UserLookupTimeout as error:
         raise NotAllowed(f"{error}: the groups of {name} are unknown") from None

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterable
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 import trio
@@ -32,8 +32,6 @@ from esnode.model.documents.history import (
 )
 from esnode.model.routes.node import MINUTE_HISTORY
 from esnode.model.routes.power import RACK_HISTORY
-
-_T = TypeVar("_T")
 
 _WITH_NO_BUDGET = "all"
 """The request of an agent that knows the bound `NO_BUDGET`. Older ones would show it as 0 W."""
@@ -177,14 +175,14 @@ class MinuteHistoryApi:
                 self._highest = trio.current_time() + _HIGHEST_SECONDS, found
             return found
 
-    async def _read(
-        self, metrics: str, from_ms: int, to_ms: int, digest: Callable[[Query], Iterable[_T]]
-    ) -> tuple[list[_T], str | None]:
+    async def _read[T](
+        self, metrics: str, from_ms: int, to_ms: int, digest: Callable[[Query], Iterable[T]]
+    ) -> tuple[list[T], str | None]:
         """Return the result of a query, and why the record is incomplete if it is."""
         if (recorder := self._recorder) is None:
             return [], "nothing is recorded, because power_demand_retention_days is 0"
 
-        def read() -> list[_T]:
+        def read() -> list[T]:
             if not (recorder.folder / FILE_NAME).exists():  # the first minute has not ended
                 return []
             return list(digest(Query(recorder.folder, parse_selectors(metrics), from_ms, to_ms)))

@@ -23,7 +23,7 @@ _OFF = "accounting is off; set enable_accounting = true and restart the agent"
 class ReportApi:
     """Serves the usage of `recorder`, which is None while accounting is off."""
 
-    def __init__(self, recorder: "UsageRecorder | None", peers: ClusterPeers) -> None:
+    def __init__(self, recorder: UsageRecorder | None, peers: ClusterPeers) -> None:
         self._recorder = recorder
         self._peers = peers
         self._querying = trio.Lock()
@@ -60,7 +60,7 @@ class ReportApi:
         return await self._recorder.page(query) if self._recorder else UsagePage(error=_OFF)
 
 
-def encode(report: "Report") -> bytes:
+def encode(report: Report) -> bytes:
     """Encode row by row: one long call would hold the interpreter lock, and delay power control."""
     rows = [msgspec.Raw(msgspec.json.encode(row)) for row in report["rows"]]
     return msgspec.json.encode({**report, "rows": rows})

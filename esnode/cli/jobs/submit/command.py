@@ -420,7 +420,7 @@ def submit(
         sys.exit(EXIT_DEGRADED)
 
 
-def _why_unprotected(spec: "JobSpec", document: JobDocument, only_peer: str) -> str | None:
+def _why_unprotected(spec: JobSpec, document: JobDocument, only_peer: str) -> str | None:
     # A job for one other node has a backup there while it waits, and none once it has moved.
     if len(set(spec.nodes)) == 1:
         return f"the job may run only on {spec.nodes[0]} (--node or placement.nodes)"
@@ -466,7 +466,7 @@ def lint(files: tuple[str, ...], *, is_explained: bool) -> None:
         sys.exit(EXIT_DEGRADED)
 
 
-def _explained(spec: "JobSpec") -> str:
+def _explained(spec: JobSpec) -> str:
     from esnode.jobs.model.spec import KEYS
     from esnode.jobs.model.spec_parser import plain_value
 
@@ -504,7 +504,7 @@ def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]
     return command if file is None else (file, *command)
 
 
-def _draft_of_file(file: str | None, given: SubmitOptions) -> "Draft":
+def _draft_of_file(file: str | None, given: SubmitOptions) -> Draft:
     from esnode.jobs.model.spec_parser import SpecRefused, document_of, read_spec
 
     if file is None:
@@ -550,7 +550,7 @@ def _text_of(file: str) -> str:
         raise SpecRefused((str(error),)) from None
 
 
-def wait(session: "Session", submitted: JobDocument) -> JobDocument:
+def wait(session: Session, submitted: JobDocument) -> JobDocument:
     """Wait until the job ends, on any node, and return its document."""
     from esnode.sdk.jobs.waiting import JobWatch, ended_jobs
 

@@ -156,7 +156,7 @@ def _syntax_error(shell_text: str) -> str:
 
 
 def _plan(
-    operator: "Operator",
+    operator: Operator,
     source: str,
     commands: Sequence[ListedCommand],
     specs: Sequence[JobSpec],
@@ -180,7 +180,7 @@ def _plan(
 
 
 def _submit(
-    operator: "Operator",
+    operator: Operator,
     source: str,
     commands: Sequence[ListedCommand],
     batch: JobBatchPlan,

@@ -27,7 +27,7 @@ def logout_warning() -> str:
         return ""
     try:
         answer = subprocess.run(_QUERY, capture_output=True, timeout=_TIMEOUT_SECONDS, check=False)
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     if answer.stdout.split() != [b"b", b"true"]:
         return ""

@@ -3,7 +3,6 @@
 import copy
 import os
 import re
-from typing import TypeVar
 
 from esnode.model.documents.jobs import JobDocument
 
@@ -39,7 +38,6 @@ _SERVICE_TOKEN = re.compile(
 _PRIVATE_KEY = re.compile(r"PRIVATE\sKEY-----")
 _SECRET_VALUES = (_URL_WITH_USER, _SECRET_PARAMETER, _SECRET_FIELD, _SERVICE_TOKEN, _PRIVATE_KEY)
 HIDDEN = "(hidden)"
-_Job = TypeVar("_Job", bound=JobDocument)
 
 
 def is_secret(name: str, value: str) -> bool:
@@ -57,7 +55,7 @@ def _could_be_generated(value: str) -> bool:
     return len(value) >= _CREDENTIAL_CHARACTERS_MIN and not os.path.exists(value)
 
 
-def without_values(job: _Job) -> _Job:
+def without_values[Job: JobDocument](job: Job) -> Job:
     """Return a job's document with only the names of its variables: any value may be a secret.
 
     The digest is hidden too, because a reader could test guesses of a short password against it.

@@ -50,6 +50,6 @@ def _needed_markers(session: Session) -> set[str] | None:
                 return None
             if project := project_of(caller_process(spec.get("environment", {})).project):
                 markers.add(os.path.basename(project.marker))
-    except (AgentRefused, AgentUnreachable, EsnodeError):
+    except AgentRefused, AgentUnreachable, EsnodeError:
         return None
     return markers

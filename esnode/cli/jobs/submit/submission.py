@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from esnode.jobs.model.spec import JobSpec
 
 
-def shell_notes(ctx: click.Context, spec: "JobSpec", given: SubmitOptions) -> list[str]:
+def shell_notes(ctx: click.Context, spec: JobSpec, given: SubmitOptions) -> list[str]:
     """Say where the job's files go, and how it differs from a command in this shell."""
     from esnode.cli.jobs.submit.shell_differences import directory_note, shell_differences
 
@@ -26,7 +26,7 @@ def shell_notes(ctx: click.Context, spec: "JobSpec", given: SubmitOptions) -> li
     return list(filter(None, notes))
 
 
-def result_warnings(ctx: click.Context, spec: "JobSpec") -> list[str]:
+def result_warnings(ctx: click.Context, spec: JobSpec) -> list[str]:
     """Say why the job may succeed with a wrong result."""
     from esnode.cli.jobs.submit.shell_functions import missing_functions
 
@@ -44,14 +44,14 @@ def is_of_this_machine(ctx: click.Context) -> bool:
     return system.IS_LINUX and not is_remote(ctx)
 
 
-def draft_of_command(words: tuple[str, ...], given: SubmitOptions) -> "Draft":
+def draft_of_command(words: tuple[str, ...], given: SubmitOptions) -> Draft:
     """Return the job for a command, or exit with a usage error."""
     from esnode.cli.jobs.submit.options import command_document
 
     return build_draft(command_document(words, given), given, None)
 
 
-def build_draft(document: SpecDocument, given: SubmitOptions, file: str | None) -> "Draft":
+def build_draft(document: SpecDocument, given: SubmitOptions, file: str | None) -> Draft:
     """Apply the options to a document, or exit with a usage error."""
     from esnode.cli.jobs.submit.caller_process import add_caller_process
     from esnode.cli.jobs.submit.kept_projects import Draft

@@ -159,7 +159,7 @@ def capacity(
             endpoint = query_endpoint(ctx)
             parts = DomainParts(endpoint, relay_endpoint(ctx), period_ms)
 
-            def read(name: str | None) -> "RackCapacity":
+            def read(name: str | None) -> RackCapacity:
                 return read_capacity(endpoint, relay_endpoint(ctx), name, parts=parts, **arguments)
 
             if is_ranking:

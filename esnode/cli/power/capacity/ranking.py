@@ -70,7 +70,7 @@ def render_ranking(document: CapacityRanking) -> str:
     return f"{first}\n\n{cells}\n\n{fitted(notes, indent=2)}"
 
 
-def ranking_page(document: CapacityRanking) -> "Page":
+def ranking_page(document: CapacityRanking) -> Page:
     """Return the ranking as an HTML page."""
     from esnode.views.text import html_page as html
 

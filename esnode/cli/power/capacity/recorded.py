@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from esnode.power.recordings.rack import RackOptions, RecordedRack
     from esnode.power.recordings.server import ServerSource
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 # Each option is (name, metavar, help).
 _PROMETHEUS_OPTIONS = (
@@ -54,7 +53,7 @@ _SECRET_BYTES_MAX = 16 << 10
 _EFFICIENCY_RATIO_MIN = 0.5
 
 
-def with_recording_options(command: F) -> F:
+def with_recording_options[F: Callable[..., Any]](command: F) -> F:
     """Add the options that name a recording and replace its assumptions."""
     option = partial(click.option, expose_value=False, callback=_remember)
     options = [
@@ -118,7 +117,7 @@ def describe_recording(
     by: str | None = None,
     fallback_watts: int | None = None,
     with_second_feed: bool = False,
-) -> "RackCapacity | CapacityRanking":
+) -> RackCapacity | CapacityRanking:
     """Read the recording and return the capacity document; with only `by`, that of all racks.
 
     Racks are told apart by the label that `by` names, or else by `rack`. A named rack is described
@@ -143,7 +142,7 @@ def describe_recording(
         if name and not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
             fail(f"{option} must be the name of one label, such as rack", code=EXIT_USAGE)
 
-    def describe(name: str, *, is_group: bool = True) -> "RackCapacity":
+    def describe(name: str, *, is_group: bool = True) -> RackCapacity:
         """Describe the series whose label has this value; all series unless `is_group`."""
         series = SeriesSet(options["node_label"])
         if name and not (is_group or options["select"] or options["files"]):
@@ -163,7 +162,7 @@ def describe_recording(
         )
         return {**document, "origin": series.origin}
 
-    def describe_group(name: str) -> "RackCapacity":
+    def describe_group(name: str) -> RackCapacity:
         """Describe one rack of a ranking. Only a failure of the source ends the ranking."""
         try:
             return describe(name)
@@ -199,7 +198,7 @@ def describe_recording(
 
 
 def _describe(
-    recorded: "RecordedRack",
+    recorded: RecordedRack,
     options: dict[str, Any],
     rack: str,
     margin_ppm: int,
@@ -209,7 +208,7 @@ def _describe(
     on_progress: Callable[[str], None],
     fallback_watts: int | None,
     with_second_feed: bool,
-) -> "RackCapacity":
+) -> RackCapacity:
     """Return the capacity document of a recorded rack, with a slot for each of its nodes."""
     from cluster.base.ids import NodeId
     from cluster.power.ledger.commands import Slot
@@ -279,7 +278,7 @@ def _describe(
     }
 
 
-def _add_rollout_steps(outlook: "CapacityOutlook") -> None:
+def _add_rollout_steps(outlook: CapacityOutlook) -> None:
     """Extend a recommendation for a site that may have no agents yet."""
     if not (steps := outlook["recommendation"]["steps"]):
         return
@@ -304,7 +303,7 @@ def _open(
     period_ms: tuple[int, int],
     on_progress: Callable[[str], None],
     stack: ExitStack,
-) -> "LogSource | ServerSource":
+) -> LogSource | ServerSource:
     """Open the logs or the Prometheus server that the options name."""
     from esnode.power.recordings.log_files import find_logs
     from esnode.power.recordings.logs import LogSource
@@ -339,7 +338,7 @@ def _headers(values: tuple[str, ...]) -> dict[str, str]:
     return headers
 
 
-def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
+def _log_options(options: dict[str, Any], label: str) -> LogOptions:
     """Validate the options that describe a log file, and exit if one is invalid."""
     from esnode.base.clock import unix_seconds
     from esnode.base.inputs.errors import BadValue
@@ -372,7 +371,7 @@ def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
     )
 
 
-def _rack_options(options: dict[str, Any]) -> "RackOptions":
+def _rack_options(options: dict[str, Any]) -> RackOptions:
     from esnode.power.recordings.rack import RackOptions
 
     return RackOptions(
@@ -399,7 +398,7 @@ def _ratio(option: str, text: str | None, lowest: float, highest: float) -> floa
     return ratio
 
 
-def _matchers(option: str, text: str) -> "list[Matcher]":
+def _matchers(option: str, text: str) -> list[Matcher]:
     from esnode.base.inputs.errors import shortened
     from esnode.power.recordings.matchers import parse_matchers
 

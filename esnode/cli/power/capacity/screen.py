@@ -127,7 +127,7 @@ def render_summary(document: RackCapacity) -> str:
     return "\n\n".join(filter(None, sections))
 
 
-def capacity_page(document: RackCapacity) -> "Page":
+def capacity_page(document: RackCapacity) -> Page:
     """Return the capacity document as an HTML page."""
     from esnode.views.text import html_page as html
 

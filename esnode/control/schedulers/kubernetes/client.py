@@ -81,7 +81,7 @@ class KubernetesClient:
                     if not response.is_success:
                         raise _refusal(response.status_code, await response.aread())
                     yield response
-        except (trio.TooSlowError, httpx.TimeoutException):
+        except trio.TooSlowError, httpx.TimeoutException:
             raise KubernetesError(f"{url} timed out") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             raise KubernetesError(
@@ -113,7 +113,7 @@ class KubernetesClient:
 def _parse(data: bytes) -> Object:
     try:
         return dict(json.loads(data))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise KubernetesError("the response is not JSON; check kubernetes_api_url") from None
 
 
@@ -126,5 +126,5 @@ def _refusal(status: int, body: bytes) -> KubernetesError:
             cause["message"] for cause in causes if cause.get("reason") == "DisruptionBudget"
         ]
         return KubernetesError(" ".join([f"HTTP {status}: {failure['message']}", *budgets]), status)
-    except (KubernetesError, KeyError, TypeError, AttributeError):
+    except KubernetesError, KeyError, TypeError, AttributeError:
         return KubernetesError(f"HTTP {status}", status)

@@ -74,7 +74,7 @@ def expiring_invite(path: Path, now_unix_seconds: float) -> Condition | None:
     try:
         token = parse_token(read_file(str(path), 2 * TOKEN_CHARACTERS_MAX).strip())
         rights = open_invite(token).rights
-    except (BadDocument, PeerFault):
+    except BadDocument, PeerFault:
         problem = "is invalid"
     else:
         until = rights.terms.admit_until_unix_seconds or 0

@@ -4,7 +4,6 @@ import os
 import re
 import secrets
 from collections.abc import Mapping
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -12,8 +11,6 @@ import trio
 from esnode.base.thread_pools import thread_pool
 from esnode.control.schedulers.model import SchedulerError, SchedulerTimeout
 from esnode.control.schedulers.slurm.records import JobRecord, SluidJobRecord, expand
-
-Row = TypeVar("Row", bound=msgspec.Struct)
 
 COMMAND_SECONDS = 15.0
 _INHERITED = ("PATH", "LD_LIBRARY_PATH", "SLURM_CONF", "SLURM_CONF_SERVER")
@@ -67,7 +64,9 @@ class SlurmClient:
             raise SchedulerError(f"{program} failed: {message}")
         return process.stdout.decode(errors="replace")
 
-    async def rows(self, kind: type[Row], program: str, *arguments: str) -> list[Row]:
+    async def rows[Row: msgspec.Struct](
+        self, kind: type[Row], program: str, *arguments: str
+    ) -> list[Row]:
         """Run squeue or sinfo. The separator is random, so no job name can contain it."""
         separator = f"|{secrets.token_hex(8)}|"
         columns = ",".join(f"{name}:{separator}" for name in kind.__struct_encode_fields__)
@@ -157,7 +156,7 @@ async def _kill(process: trio.Process) -> None:
     process.kill()
 
 
-def _parse_rows(kind: type[Row], output: str, separator: str) -> list[Row]:
+def _parse_rows[Row: msgspec.Struct](kind: type[Row], output: str, separator: str) -> list[Row]:
     names = kind.__struct_encode_fields__
     *cells, rest = output.split(separator)
     if rest.strip() or len(cells) % len(names):

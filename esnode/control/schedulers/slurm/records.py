@@ -135,7 +135,7 @@ def allocated_gpus(details: str, node: str) -> tuple[int, ...] | None:
         (gres,) = (gres for hosts, gres in _ALLOCATION.findall(details) if node in expand(hosts))
         ranges = re.findall(r"(?:^|,)gpu(?::[^,]*?)?\(IDX:([\d,-]+)\)", gres)
         return tuple(map(int, _limited(index for text in ranges for index in _numbers(text))))
-    except (ValueError, SchedulerError):
+    except ValueError, SchedulerError:
         return None
 
 

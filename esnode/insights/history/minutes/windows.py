@@ -25,7 +25,7 @@ class Minute(NamedTuple):
         """Whether the draw exceeded a bound."""
         return self.bound_watts is not None and self.draw_watts > self.bound_watts
 
-    def is_higher_than(self, other: "Minute") -> bool:
+    def is_higher_than(self, other: Minute) -> bool:
         """Compare the draws relative to their bounds. Without a bound, an overload comes first."""
         if self.bound_watts and other.bound_watts:
             return self.draw_watts / self.bound_watts > other.draw_watts / other.bound_watts

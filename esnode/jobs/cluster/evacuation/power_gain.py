@@ -63,13 +63,13 @@ ARRIVAL = Call(
 class RackForecasts(Protocol):
     """Forecasts for this node's rack; None if the node cannot tell."""
 
-    def departure(self, positions: Collection[int]) -> "Departure | None":
+    def departure(self, positions: Collection[int]) -> Departure | None:
         """Forecast the rack without the job on these GPUs of the snapshot."""
         ...
 
     def arrival(
         self, allocated: Collection[int], gpu_count: int, demand_ratio: float
-    ) -> "Arrival | None":
+    ) -> Arrival | None:
         """Forecast a new job on this node, whose jobs hold the `allocated` GPUs."""
         ...
 

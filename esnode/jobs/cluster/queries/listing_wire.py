@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
 from itertools import islice, zip_longest
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple
 
 from cluster.base.codec import Document, Value, encode_document
 from cluster.base.errors import Malformed
@@ -42,8 +42,6 @@ from esnode.jobs.model.records import Result
 from esnode.model.documents.jobs import HeldJobBackup, ListedJobRow
 from esnode.model.job_states import LIVE_PHASES, OPEN_PHASES, JobState, Phase
 from esnode.model.readings.clock_causes import SlowestGpu
-
-Node = TypeVar("Node")
 
 RESPONSE_BYTES_MAX = 56 * 1024
 """A response must fit in one document: a few hundred jobs."""
@@ -208,9 +206,7 @@ class JobList(NamedTuple):
     """How many of the omitted jobs are queued."""
 
     @classmethod
-    def of(
-        cls, jobs: Sequence[ListedJob], more_count: int, more_waiting_count: int = 0
-    ) -> "JobList":
+    def of(cls, jobs: Sequence[ListedJob], more_count: int, more_waiting_count: int = 0) -> JobList:
         """Divide the jobs by their kind."""
         own = tuple(job for job in jobs if not job.scheduler)
         scheduled = tuple(job for job in jobs if job.scheduler)
@@ -340,7 +336,7 @@ def listed(view: JobView) -> ListedJob:
     )
 
 
-def merge_job_lists(
+def merge_job_lists[Node](
     jobs_by_node: Mapping[Node, Iterable[ListedJob]],
 ) -> list[tuple[Node, ListedJob]]:
     """Return each job once with its owning node: oldest first, and waiting jobs last, in order.

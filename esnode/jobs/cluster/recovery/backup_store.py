@@ -183,7 +183,7 @@ class BackupStore:
             try:
                 with trio.CancelScope(shield=True):
                     await trio.to_thread.run_sync(_write_all, self._folder, files)
-            except (CredentialsError, OSError):  # each job's own request logs the cause
+            except CredentialsError, OSError:  # each job's own request logs the cause
                 return "it cannot write the backups"
             for backup in closed:
                 self._backups[backup.job] = self._backups.pop(backup.job) | {backup.node: backup}
@@ -232,7 +232,7 @@ class BackupStore:
                         await trio.to_thread.run_sync(
                             _write, self._path(closed), encode_backup(closed)
                         )
-                except (CredentialsError, OSError):
+                except CredentialsError, OSError:
                     return False
                 self._backups[closed.job][closed.node] = closed
         return True

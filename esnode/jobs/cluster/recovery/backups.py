@@ -125,7 +125,7 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
         """The job's crashes if its node has died. A job that has run counts as running then."""
         return self.crashes + (self.attempts > 0 and not self.stopped_state)
 
-    def closed(self, *, is_final: bool = False) -> "JobBackup":
+    def closed(self, *, is_final: bool = False) -> JobBackup:
         """Return the record that replaces this backup once the job has ended or left its node."""
         return JobBackup(
             job=self.job,
@@ -136,7 +136,7 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
             is_final=is_final,
         )
 
-    def public(self, unprotected_reason: str = "") -> "JobBackup":
+    def public(self, unprotected_reason: str = "") -> JobBackup:
         """Return this backup without the spec."""
         reason = _text(unprotected_reason) or self.unprotected_reason
         return msgspec.structs.replace(self, work=b"", unprotected_reason=reason)

@@ -462,5 +462,5 @@ def _is_stopped_for_good(job: Job) -> bool:
 def _read_stored_boot_id(path: Path) -> str:
     try:
         return path.read_text().strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""

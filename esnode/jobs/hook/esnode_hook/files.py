@@ -6,7 +6,7 @@ import contextlib
 import json
 import os
 import stat
-from _thread import get_ident  # `threading` would add to every supervisor's memory
+import threading
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ def replace_file(
     path: Path, content: bytes, *, mode: int | None = None, is_durable: bool = False
 ) -> None:
     """Replace a file by renaming. Without `mode`, the umask applies."""
-    temporary = path.with_name(f".{path.name}.{os.getpid()}-{get_ident()}.tmp")
+    temporary = path.with_name(f".{path.name}.{os.getpid()}-{threading.get_ident()}.tmp")
     try:
         temporary.unlink(missing_ok=True)
         with temporary.open("xb") as file:

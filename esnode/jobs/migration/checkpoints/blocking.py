@@ -6,14 +6,11 @@ slots of its own, apart from those for the agent's folders.
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import trio
 
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused
-
-Result = TypeVar("Result")
 
 THREADS_COUNT = 3
 DISK_SECONDS = 60.0
@@ -39,7 +36,7 @@ class DiskThreadPool:
         unused = trio.CapacityLimiter(self._limiter.total_tokens)
         return self._tree_limiters.setdefault(str(what), unused)
 
-    async def run(
+    async def run[Result](
         self, what: object, work: Callable[[], Result], *, seconds: float | None = None
     ) -> Result:
         """Run `work` in a thread. Raises `DiskTimeout` on timeout."""

@@ -271,7 +271,7 @@ def _encode_claim(claim: DeclaredSize) -> bytes:
 def _read_claim(folder: Path) -> DeclaredSize | None:
     try:
         document = decode_document(read_file(folder / CLAIM))
-    except (CredentialsError, PeerFault):
+    except CredentialsError, PeerFault:
         return None
     match document:
         case (1, bytes(digest), int(manifest), int(content), int(entries)):

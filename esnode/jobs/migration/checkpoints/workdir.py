@@ -13,7 +13,6 @@ import contextlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
 
 from cluster.base import system
 from cluster.base.files import CredentialsError, replace_file, sync_folder
@@ -22,8 +21,6 @@ from esnode.jobs.migration.checkpoints.cleanup import remove_tree
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
 from esnode.jobs.migration.checkpoints.safe_open import FOLDER_MODE, TreeLocation, opened_folder
 from esnode.jobs.process.ended_folders import has_entries
-
-Key = TypeVar("Key")
 
 RESTORING_MARKER = "laying"
 RESTORED_MARKER = "laid"
@@ -127,7 +124,7 @@ def take_back(work: Path, sent: Path) -> None:
             sent.rename(work)
 
 
-def restore_times(homes: Mapping[Key, WorkdirSwap]) -> dict[Key, float | None]:
+def restore_times[Key](homes: Mapping[Key, WorkdirSwap]) -> dict[Key, float | None]:
     """Return when each checkpoint was installed; None if not installed or unknown."""
     found: dict[Key, float | None] = dict.fromkeys(homes)
     for key, swap in homes.items():

@@ -79,7 +79,7 @@ class ResourceRequest:
         return self.name or self.job
 
     @property
-    def shape(self) -> "ResourceRequest":
+    def shape(self) -> ResourceRequest:
         """The request without queue attributes; equal shapes fit the same nodes."""
         return replace(
             self,

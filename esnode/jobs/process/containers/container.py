@@ -76,7 +76,7 @@ class Container:
         """When `why_not_ended` may next ask the engine, and its last result."""
 
     @classmethod
-    def prepare(cls, folder: Path, launch: Launch, client: Sequence[str], name: str) -> "Container":
+    def prepare(cls, folder: Path, launch: Launch, client: Sequence[str], name: str) -> Container:
         """Check the engine, free the name and record the container that is about to start.
 
         Raises:
@@ -105,14 +105,14 @@ class Container:
         return container
 
     @classmethod
-    def load(cls, folder: Path) -> "Container | None":
+    def load(cls, folder: Path) -> Container | None:
         """Return the job's unconfirmed container, if any. Raises `AdapterFailed`."""
         path = folder / RECORD_FILE
         try:
             return cls(folder, msgspec.json.decode(path.read_bytes(), type=_Record))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             advice = "remove the job's container, then this file"
             raise AdapterFailed(f"{path} cannot be read; {advice}") from None
 

@@ -32,7 +32,7 @@ def entries_of_line(line: str) -> list[str]:
     """Return the entries of a `setting_line`; empty for any other text."""
     try:
         entries = json.loads(line.partition("=")[2])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
     return list(map(str, entries)) if isinstance(entries, list) else []
 

@@ -18,7 +18,7 @@ SUMMARY_AGE_SECONDS_MAX = 60.0
 
 
 def cluster_watts(
-    host: "ClusterHost | None", nodes: Iterable[RackNode], rack: RackTotal | None
+    host: ClusterHost | None, nodes: Iterable[RackNode], rack: RackTotal | None
 ) -> float | None:
     """Sum the local rack, metered if it has meters, and the other racks. None if incomplete."""
     parts = [rack.watts] if rack else list(map(_node_watts, nodes))
@@ -39,7 +39,7 @@ def _node_watts(node: RackNode) -> float | None:
     return node.state.power_draw_watts if node.age_seconds <= ROW_ALIVE_SECONDS else None
 
 
-def _rack_watts(view: "RackView | None", age_seconds_max: float) -> float | None:
+def _rack_watts(view: RackView | None, age_seconds_max: float) -> float | None:
     """Return another rack's draw from its summary; None unless that is recent and complete."""
     if view is None or view.age_seconds > age_seconds_max:
         return None

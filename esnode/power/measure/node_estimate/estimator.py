@@ -81,7 +81,7 @@ class DrawEstimate:
     """For feedback that must not underestimate."""
     low_watts: float
 
-    def within(self, bound_watts: float) -> "DrawEstimate":
+    def within(self, bound_watts: float) -> DrawEstimate:
         """Apply the bound that a strict budget relies on, unless the meter clearly disproves it."""
         ceiling_watts = max(bound_watts, self.low_watts)
         return replace(

@@ -33,7 +33,7 @@ class LedgerLoader:
         self._founded: frozenset[PowerDomainId] = frozenset()
         """The domains whose ledger must exist, because their genesis gave this node shares."""
 
-    def expect_founded(self, host: "ClusterHost") -> None:
+    def expect_founded(self, host: ClusterHost) -> None:
         """Expect a ledger of each domain in which the log on disk gave this node shares."""
         local_id = host.keys.identity.node_id
         self._founded = frozenset(
@@ -43,7 +43,7 @@ class LedgerLoader:
         )
 
     async def load(
-        self, host: "ClusterHost | OfflineHost", domain_id: PowerDomainId, *, is_folder_intact: bool
+        self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId, *, is_folder_intact: bool
     ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
         """Return the ledgers in use, and whether one was lost. Raises `LedgerUnusable`."""
         rack_state = self._deps.rack_state
@@ -60,7 +60,7 @@ class LedgerLoader:
         return in_use, is_lost
 
     async def _read_ledgers(
-        self, host: "ClusterHost | OfflineHost", domain_id: PowerDomainId, is_folder_intact: bool
+        self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId, is_folder_intact: bool
     ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
         """Read the ledgers from disk. Return those that were started, and whether one was lost."""
         store = self._deps.ledger_store

@@ -111,7 +111,7 @@ class NoBudgetHold:
         finally:
             self.reason = ""
 
-    def why_budget_required(self, host: "ClusterHost | OfflineHost | None") -> str:
+    def why_budget_required(self, host: ClusterHost | OfflineHost | None) -> str:
         """Return why a node that knows no budget must start no work; empty if it may.
 
         A budget is required by the setting `budget_racks`, or by a marker file that shows that this
@@ -142,7 +142,7 @@ class NoBudgetHold:
             marker=marker.path,
         )
 
-    def is_marker_released(self, host: "ClusterHost | OfflineHost") -> bool:
+    def is_marker_released(self, host: ClusterHost | OfflineHost) -> bool:
         """Whether the operator log has ended the marked budgets of a node that now has none."""
         budget = self._deps.budget_marker.budget
         identity = host.keys.identity

@@ -20,7 +20,7 @@ PROFILES = (
     ("Rack thermals", "BMC sensors; needs Power & energy", ("enable_ipmi",)),
 )
 """Each row is a profile's name, what it collects, and the settings that it switches."""
-_COLUMNS: tuple[Column["_ProfileRow"], ...] = (
+_COLUMNS: tuple[Column[_ProfileRow], ...] = (
     fields.text("PROFILE", "id", keeps=ALWAYS),
     fields.text("ON", lambda row: "[Y]" if row["is_on"] else "[N]", keeps=ALWAYS),
     fields.text("STATE", "state"),

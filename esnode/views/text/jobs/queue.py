@@ -4,7 +4,7 @@ import math
 import re
 from collections.abc import Sequence
 from datetime import datetime
-from typing import TypeVar, cast
+from typing import cast
 
 from esnode.base.clock import unix_seconds
 from esnode.base.text import duration
@@ -14,7 +14,6 @@ from esnode.model.job_states import JobState, Phase
 from esnode.views.text.tables import fields
 from esnode.views.text.tables.columns import ALWAYS, Column
 
-_Job = TypeVar("_Job", bound=AnyJob)
 _FOLDED_JOBS_MIN = 4
 _NUMBER = re.compile(r"\d+(\.\d+)?(e-?\d+)?")
 
@@ -36,14 +35,14 @@ def with_time_left(job: AnyJob, reason: str) -> str:
     return "; ".join(filter(None, (reason, f"time left: {duration(seconds)}")))
 
 
-def fold_sweeps(jobs: Sequence[_Job]) -> tuple[list[_Job], dict[str, int]]:
+def fold_sweeps[Job: AnyJob](jobs: Sequence[Job]) -> tuple[list[Job], dict[str, int]]:
     """Keep the first job of each sweep; also return how many more each stands for, by job ID.
 
     A sweep is one user's jobs in the same state, whose names differ only in their numbers.
     Running jobs keep their rows, because each has its own figures. Jobs that ended in different
     ways, as with different exit codes, are different sweeps.
     """
-    sweeps: dict[object, list[_Job]] = {}
+    sweeps: dict[object, list[Job]] = {}
     for job in jobs:
         sweeps.setdefault(_sweep_of(job), []).append(job)
     shown = []
@@ -59,12 +58,12 @@ def fold_sweeps(jobs: Sequence[_Job]) -> tuple[list[_Job], dict[str, int]]:
     return shown, more_counts
 
 
-def _standing_for(sweep: Sequence[_Job]) -> _Job:
+def _standing_for[Job: AnyJob](sweep: Sequence[Job]) -> Job:
     """Return a sweep's first job. Its reason says so if it is not that of all the others."""
     first = sweep[0]
     if all(_reason_of(job) == _reason_of(first) for job in sweep):
         return first
-    return cast("_Job", {**first, "why": f"reasons differ; {first['name']}: {_reason_of(first)}"})
+    return cast("Job", {**first, "why": f"reasons differ; {first['name']}: {_reason_of(first)}"})
 
 
 def _reason_of(job: AnyJob) -> str:

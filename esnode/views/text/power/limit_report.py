@@ -39,7 +39,7 @@ def render_limit_report(report: LimitReport, width: int | None) -> str:
     return "\n\n".join(filter(None, blocks))
 
 
-def limit_page(report: LimitReport) -> "Page":
+def limit_page(report: LimitReport) -> Page:
     """Return the report as an HTML page."""
     from esnode.views.text import html_page as html
 

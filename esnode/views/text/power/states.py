@@ -29,23 +29,23 @@ def slot_state(state: str) -> str:
     return "unenforced" if state == "missing" else state
 
 
-def state_of_slot(slot: "SlotStatus") -> str:
+def state_of_slot(slot: SlotStatus) -> str:
     """As `slot_state`, but a node in shadow mode is `observing`."""
     return "observing" if slot.get("is_observing") else slot_state(str(slot.get("state") or "-"))
 
 
-def is_reserve_low(verdict: "RackVerdict | None") -> bool:
+def is_reserve_low(verdict: RackVerdict | None) -> bool:
     """Whether a node's meter shows load that the rack's usable watts do not allow for yet."""
     conditions = verdict.get("unmet_conditions") if verdict else None
     return any(unmet["kind"] == UnmetKind.RESERVE_TOO_LOW for unmet in conditions or ())
 
 
-def usable_prefix(*verdicts: "RackVerdict | None") -> str:
+def usable_prefix(*verdicts: RackVerdict | None) -> str:
     """Return the words that precede the usable watts of these racks, if any."""
     return "at most " if any(map(is_reserve_low, verdicts)) else ""
 
 
-def headroom_parts(domain: "DomainStatus") -> list[tuple[str, int, str]]:
+def headroom_parts(domain: DomainStatus) -> list[tuple[str, int, str]]:
     """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
     if not (parts := domain.get("headroom")):  # the draw is unknown
         return []

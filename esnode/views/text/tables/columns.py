@@ -8,7 +8,7 @@ budget slows its jobs. A rack without a verdict has only the totals under `power
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeAlias
+from typing import Any, TypeAlias
 
 from cluster.base.members import CURRENT_MEMBER_STATES, RESPONDING_STATES, UNREACHABLE_STATES
 from cluster.base.structs import dataclass, replace
@@ -38,7 +38,7 @@ from esnode.views.text.tables.measures import (
     WATTS,
     Measure,
 )
-from esnode.views.text.tables.rows import RowT_contra
+from esnode.views.text.tables.rows import AnyRow
 
 Row: TypeAlias = Mapping[str, Any]
 """One node or rack of the document."""
@@ -50,7 +50,7 @@ ALWAYS = 99
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Column(Generic[RowT_contra]):
+class Column[RowT: AnyRow = AnyRow]:
     """One column of a table.
 
     `write` formats a row's cell, and `read` returns the value by which the row is sorted and
@@ -58,8 +58,8 @@ class Column(Generic[RowT_contra]):
     """
 
     name: str
-    write: Callable[[RowT_contra, Units], str]
-    read: Callable[[RowT_contra], Key]
+    write: Callable[[RowT, Units], str]
+    read: Callable[[RowT], Key]
     is_right: bool = False
     measure: Measure | None = None
     """The kind of quantity; None for a text column."""

@@ -16,20 +16,20 @@ from esnode.views.text.cluster_text import cell_text, figure, find
 from esnode.views.text.power.draw import draw_mark
 from esnode.views.text.tables import measures
 from esnode.views.text.tables.columns import Column, Row
-from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.rows import AnyRow
 
-Field = str | Callable[[RowT], Any]
+type Field[RowT: AnyRow] = str | Callable[[RowT], Any]
 """A dotted path into a row, or a function of the row."""
 
 
-def _reader(field: Field[RowT]) -> Callable[[RowT], Any]:
+def _reader[RowT: AnyRow = AnyRow](field: Field[RowT]) -> Callable[[RowT], Any]:
     if not isinstance(field, str):
         return field
     path = field.split(".")
     return lambda row: find(row, *path)
 
 
-def text(name: str, field: Field[RowT], **options: Any) -> Column[RowT]:
+def text[RowT: AnyRow = AnyRow](name: str, field: Field[RowT], **options: Any) -> Column[RowT]:
     """A text column."""
     read = _reader(field)
     return Column(
@@ -40,7 +40,7 @@ def text(name: str, field: Field[RowT], **options: Any) -> Column[RowT]:
     )
 
 
-def numeric(
+def numeric[RowT: AnyRow = AnyRow](
     name: str,
     field: Field[RowT],
     write: Callable[[float], str] = number,
@@ -74,7 +74,7 @@ def seconds_since(moment: object) -> float | None:
     return None if timestamp is None else max(0.0, unix_seconds() - timestamp)
 
 
-def age(name: str, field: Field[RowT], **options: Any) -> Column[RowT]:
+def age[RowT: AnyRow = AnyRow](name: str, field: Field[RowT], **options: Any) -> Column[RowT]:
     """A column of the time since a timestamp."""
     read = _reader(field)
     return seconds(name, lambda row: seconds_since(read(row)), **options)

@@ -7,16 +7,15 @@ unknown number matches only ``COLUMN=-``.
 import re
 from collections.abc import Callable, Sequence
 from operator import itemgetter
-from typing import Generic
 
 from cluster.base.structs import dataclass
 from esnode.base.text import UNKNOWN
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.tables.columns import Column
 from esnode.views.text.tables.measures import Measure
-from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.rows import AnyRow
 
-Condition = Callable[[RowT], bool]
+type Condition[RowT: AnyRow = AnyRow] = Callable[[RowT], bool]
 
 _TOKEN = re.compile(
     r"\s*(?:(?P<joint>and|or|not)(?=\s|$)"
@@ -33,14 +32,14 @@ class BadExpression(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SortOrder(Generic[RowT]):
+class SortOrder[RowT: AnyRow = AnyRow]:
     """A sort column and direction."""
 
     column: Column[RowT]
     is_descending: bool
 
 
-def find_column(name: str, columns: Sequence[Column[RowT]]) -> Column[RowT]:
+def find_column[RowT: AnyRow = AnyRow](name: str, columns: Sequence[Column[RowT]]) -> Column[RowT]:
     """Look up a column by name, ignoring case.
 
     Raises:
@@ -53,7 +52,9 @@ def find_column(name: str, columns: Sequence[Column[RowT]]) -> Column[RowT]:
     raise BadExpression(f"no column {name.strip()!r}; there are {choices}")
 
 
-def parse_order(text: str, columns: Sequence[Column[RowT]]) -> SortOrder[RowT]:
+def parse_order[RowT: AnyRow = AnyRow](
+    text: str, columns: Sequence[Column[RowT]]
+) -> SortOrder[RowT]:
     """Parse ``COLUMN``, or ``-COLUMN`` for descending order.
 
     Raises:
@@ -66,7 +67,9 @@ def parse_order(text: str, columns: Sequence[Column[RowT]]) -> SortOrder[RowT]:
     )
 
 
-def sort_rows(rows: Sequence[RowT], order: SortOrder[RowT] | None) -> list[RowT]:
+def sort_rows[RowT: AnyRow = AnyRow](
+    rows: Sequence[RowT], order: SortOrder[RowT] | None
+) -> list[RowT]:
     """Sort rows; unknown values come last in both directions."""
     if order is None:
         return list(rows)
@@ -76,7 +79,9 @@ def sort_rows(rows: Sequence[RowT], order: SortOrder[RowT] | None) -> list[RowT]
     return [row for _, row in known] + [row for value, row in values if value is None]
 
 
-def parse_filter(text: str, columns: Sequence[Column[RowT]]) -> Condition[RowT]:
+def parse_filter[RowT: AnyRow = AnyRow](
+    text: str, columns: Sequence[Column[RowT]]
+) -> Condition[RowT]:
     """Compile a filter expression into a row predicate.
 
     Raises:
@@ -113,7 +118,7 @@ def parse_filter(text: str, columns: Sequence[Column[RowT]]) -> Condition[RowT]:
     return lambda row: any(all(condition(row) for condition in all_of) for all_of in alternatives)
 
 
-def _negated(condition: Condition[RowT]) -> Condition[RowT]:
+def _negated[RowT: AnyRow = AnyRow](condition: Condition[RowT]) -> Condition[RowT]:
     return lambda row: not condition(row)
 
 
@@ -123,7 +128,9 @@ def _syntax_error(text: str, position: int) -> str:
     return f"--filter {before}: write e.g. 'rack=r01 and state!=alive', 'draw>3k or flags~stale'"
 
 
-def _condition(column: Column[RowT], sign: str, operand: str) -> Condition[RowT]:
+def _condition[RowT: AnyRow = AnyRow](
+    column: Column[RowT], sign: str, operand: str
+) -> Condition[RowT]:
     if operand == UNKNOWN:
         if sign not in ("=", "!="):
             raise BadExpression(
@@ -145,7 +152,7 @@ def _condition(column: Column[RowT], sign: str, operand: str) -> Condition[RowT]
     return holds
 
 
-def _figure_condition(
+def _figure_condition[RowT: AnyRow = AnyRow](
     column: Column[RowT], measure: Measure, sign: str, operand: str
 ) -> Condition[RowT]:
     """Return the predicate for `COLUMN SIGN OPERAND` on a numeric column. No unknown

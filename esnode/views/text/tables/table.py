@@ -10,7 +10,7 @@ from cluster.base.structs import dataclass
 from esnode.base.text import UNKNOWN
 from esnode.views.text.cluster_text import Painter, Units, cut, plain
 from esnode.views.text.tables.columns import ALWAYS, Column
-from esnode.views.text.tables.rows import RowT
+from esnode.views.text.tables.rows import AnyRow
 from esnode.views.text.text import COLUMN_GAP, table
 
 _NAME_CHARACTERS_MIN = 8
@@ -43,7 +43,7 @@ def with_left_out(table: Table, style: TableStyle) -> str:
     return f"{table.text}\n{cut(f'(no room for {names})', style.width or len(names) + 20)}"
 
 
-def choose_columns(
+def choose_columns[RowT: AnyRow = AnyRow](
     columns: Sequence[Column[RowT]], names: Sequence[Column[RowT]] | None, *, is_wide: bool
 ) -> list[Column[RowT]]:
     """Return the requested columns, or the defaults (all of them if `is_wide`)."""
@@ -52,7 +52,7 @@ def choose_columns(
     return [column for column in columns if is_wide or not column.is_wide]
 
 
-def lay_out(
+def lay_out[RowT: AnyRow = AnyRow](
     rows: Sequence[RowT],
     columns: Sequence[Column[RowT]],
     style: TableStyle,
@@ -84,7 +84,7 @@ def lay_out(
     )
 
 
-def fit_columns(
+def fit_columns[RowT: AnyRow = AnyRow](
     columns: Sequence[Column[RowT]],
     cells: dict[str, list[str]],
     width: int | None,
@@ -99,7 +99,7 @@ def fit_columns(
     return _widths(visible, full_widths, width)
 
 
-def _fitting(
+def _fitting[RowT: AnyRow = AnyRow](
     columns: list[Column[RowT]],
     cells: dict[str, list[str]],
     full_widths: dict[str, int],
@@ -116,18 +116,20 @@ def _fitting(
     return visible
 
 
-def _total_width_min(columns: Sequence[Column[RowT]], full_widths: dict[str, int]) -> int:
+def _total_width_min[RowT: AnyRow = AnyRow](
+    columns: Sequence[Column[RowT]], full_widths: dict[str, int]
+) -> int:
     return sum(_width_min(column, full_widths) for column in columns) + COLUMN_GAP * (
         len(columns) - 1
     )
 
 
-def _width_min(column: Column[RowT], full_widths: dict[str, int]) -> int:
+def _width_min[RowT: AnyRow = AnyRow](column: Column[RowT], full_widths: dict[str, int]) -> int:
     width = full_widths[column.name]
     return min(width, column.characters_min) if column.is_flexible else width
 
 
-def _widths(
+def _widths[RowT: AnyRow = AnyRow](
     columns: Sequence[Column[RowT]], full_widths: dict[str, int], width: int | None
 ) -> dict[str, int]:
     """Shrink the flexible columns, and then the first, until the table fits."""

@@ -51,7 +51,7 @@ def wait_until(what: Callable[[], object], *, seconds: float, why: str) -> None:
         try:
             if what():
                 return
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             pass
         waited_seconds = time.perf_counter() - began
         if waited_seconds > seconds * slowness():
@@ -282,7 +282,7 @@ def _address(agent: AgentProcess) -> str:
         document = json.loads(announced.read_text())
         if document["pid"] == agent.pid:
             return str(document["addresses"][0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         pass
     addresses = agent.events("agent_started")[0]["addresses"]
     assert isinstance(addresses, list)

@@ -73,7 +73,7 @@ class Cluster:
         seeds: tuple[Address, ...] = (),
         may_found: bool = False,
         needs_approval: bool = False,
-    ) -> "HostState":
+    ) -> HostState:
         options = InviteOptions(
             rack=RackId(rack),
             ttl_seconds=3600,

@@ -133,7 +133,7 @@ class Network:
 
     def slow_line(
         self, one: Place, other: Place, program: Path, *words: str
-    ) -> "subprocess.Popen[bytes]":
+    ) -> subprocess.Popen[bytes]:
         """Connect two namespaces through a program that delays packets."""
         ends = [f"{place.namespace}:e0" for place in (one, other)]
         line = subprocess.Popen(

@@ -38,7 +38,7 @@ class End:
     lab: Lab
 
     @classmethod
-    def make(cls, folder: Path, name: str = "gpu-01", lab: Lab = LAB, **invite: object) -> "End":
+    def make(cls, folder: Path, name: str = "gpu-01", lab: Lab = LAB, **invite: object) -> End:
         keys = lab.join(lab.invite(**invite), name)  # type: ignore[arg-type]  # wishes of a test
         place = folder / keys.identity.node_id.short
         save_node(place, keys)

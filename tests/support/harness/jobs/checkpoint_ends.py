@@ -128,6 +128,6 @@ class FlakyRelay:
                     if self.rng.random() < self.chance_ratio:
                         self.cut_count += 1
                         break
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass
         both.cancel()

@@ -157,7 +157,7 @@ class Node:
             await trio.sleep(0.2)
 
     @asynccontextmanager
-    async def running(self, terms: NodePowerSettings | None = None) -> AsyncIterator["Node"]:
+    async def running(self, terms: NodePowerSettings | None = None) -> AsyncIterator[Node]:
         router = PowerEffectRouter()
         self.machine.received = router
         self.controller = self.make(terms or NodePowerSettings(settle_seconds=SETTLE_SECONDS))
@@ -173,7 +173,7 @@ class Node:
         self.host = None
 
     @asynccontextmanager
-    async def alone(self) -> AsyncIterator["Node"]:
+    async def alone(self) -> AsyncIterator[Node]:
         """Run the node's power controller alone, without the gossip that connects it to peers."""
         self.controller = self.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         async with trio.open_nursery() as nursery:

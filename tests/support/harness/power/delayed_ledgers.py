@@ -5,7 +5,6 @@ A ledger is a node's durable account of its shares of the rack's budget.
 
 import random
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
@@ -17,7 +16,6 @@ from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL
 from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator
 
 THIRD = SHARES_TOTAL // 3
-_Message = TypeVar("_Message")
 
 
 class BenchNode:
@@ -25,7 +23,7 @@ class BenchNode:
     messages.
     """
 
-    def __init__(self, bench: "Bench", name: str, signer: Signer) -> None:
+    def __init__(self, bench: Bench, name: str, signer: Signer) -> None:
         self.bench, self.name, self.signer = bench, name, signer
         self.id = NodeId.of_public_key(signer.public_key)
         self.log: list[LedgerEntry] = []
@@ -103,7 +101,7 @@ class BenchNode:
         """
         self.bounded(self.ledger.allowance_watts)
 
-    def give(self, to: "BenchNode", shares: int) -> bool:
+    def give(self, to: BenchNode, shares: int) -> bool:
         """Begin to transfer a part of this node's budget share to another node.
 
         Return whether it began.
@@ -117,13 +115,13 @@ class BenchNode:
         self.now += seconds
         self.take(self.ledger.advance(self.now))
 
-    def receive(self, sender: "BenchNode", message: Message) -> None:
+    def receive(self, sender: BenchNode, message: Message) -> None:
         """Deliver a peer's message to this node."""
         self.take(self.ledger.receive(sender.id, message, self.now))
 
     # -- outputs ----------------------------------------------------------------------------------
 
-    def messages(self, kind: Callable[..., _Message]) -> list[_Message]:
+    def messages[MessageT](self, kind: Callable[..., MessageT]) -> list[MessageT]:
         """Return the undelivered messages of this kind."""
         return [one for _, one in self.sent if isinstance(one, kind)]  # type: ignore[arg-type]  # a class
 

@@ -75,7 +75,7 @@ class NvmlMachine:
         """Apply the limits that the agent has set, update the sensors, and return the true draw."""
         self.limits = self.library.limits_watts()
         now, values = boottime_seconds(), {}
-        draws = list(map(min, demand, self.limits))
+        draws = list(map(min, demand, self.limits, strict=False))
         for gpu, (sensors, watts) in enumerate(zip(self._gpus, draws, strict=True)):
             self._joules[gpu] += watts * (now - self._at)
             mean = round(1000 * sensors.draw_watts(watts, now))

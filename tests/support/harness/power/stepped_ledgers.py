@@ -203,7 +203,7 @@ class BenchNode:
         sent, self.sent = self.sent, []
         return sent
 
-    def restart(self) -> "BenchNode":
+    def restart(self) -> BenchNode:
         """Return the node as it is after a restart, with only the state on its disk."""
         return BenchNode(self.node_id, entries=self.disk)
 

@@ -21,7 +21,7 @@ class Products:
     """The names in the output folder, with the content of tables."""
 
     @classmethod
-    def of(cls, folder: Path) -> "Products":
+    def of(cls, folder: Path) -> Products:
         results = {path.stem: json.loads(path.read_text()) for path in folder.glob("results/*")}
         files = {
             str(path.relative_to(folder)): path.read_text() if path.suffix == ".csv" else ""

@@ -103,7 +103,7 @@ class Attempt:
     def release(self, line: str) -> None:
         (self._pauses / line).unlink()
 
-    def finish(self, expected_code: int | None = 0) -> "Attempt":
+    def finish(self, expected_code: int | None = 0) -> Attempt:
         """Wait until the program exits, and assert its exit code.
 
         An `expected_code` of None accepts any.

@@ -68,7 +68,7 @@ def reverse_proxy(port: int, fixed: dict[str, object] | None = None) -> Iterator
                 try:
                     answer = ask(port, target, Accept=self.headers.get("Accept", "*/*"))
                     status, headers, body = answer.status, answer.headers, answer.body
-                except (OSError, http.client.HTTPException):
+                except OSError, http.client.HTTPException:
                     status, body = 502, b"<h1>Bad Gateway</h1>"
             self.send_response(status)
             for name, value in {**headers, "content-length": str(len(body))}.items():

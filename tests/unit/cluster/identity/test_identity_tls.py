@@ -55,8 +55,8 @@ async def shake_hands(
         with trio.fail_after(10):
             try:
                 await wrapped.do_handshake()
-                # With TLS 1.3, the client learns of a refusal only when it reads: as an alert or,
-                # on Python 3.11.2, as the end of the stream.
+                # With TLS 1.3, the client learns of a refusal only when it reads: as an alert, or
+                # as the end of the stream.
                 if await wrapped.receive_some(1) == b"!":
                     met = node_of(wrapped)
             except trio.BrokenResourceError as error:

@@ -11,7 +11,7 @@ import trio
 from esnode.agent.api.auth import AuthMiddleware, AuthPolicy
 from esnode.agent.api.request_body import json_body
 from esnode.agent.api.server import Server
-from esnode.agent.api.web import App, Request, Response, event_stream
+from esnode.agent.api.web import BODY_BYTES_MAX, App, Request, Response, event_stream
 from esnode.model.routes.route import Role, Route
 from tests.support.fakes.http_servers import RESET, all_of, serving, wait_for_no_connections
 
@@ -20,13 +20,13 @@ ORDER = b"POST /order HTTP/1.1\r\nHost: x\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n\r\n"
 
 
-async def beat() -> AsyncGenerator[bytes, None]:
+async def beat() -> AsyncGenerator[bytes]:
     while True:
         yield b": beat\n\n"
         await trio.sleep(0.02)
 
 
-async def once() -> AsyncGenerator[bytes, None]:
+async def once() -> AsyncGenerator[bytes]:
     yield b": all that there is\n\n"
     await trio.sleep_forever()
 
@@ -103,6 +103,17 @@ async def test_incomplete_request_body_gets_400() -> None:
         await client.send_all(ORDER + b"Content-Length: 9\r\n\r\n{")
 
         assert (await all_of(client)).startswith(b"HTTP/1.1 400")
+
+
+async def test_chunked_body_is_refused_as_soon_as_it_passes_the_limit():
+    async with serving(server_of()) as connect:
+        client = await connect()
+        size = BODY_BYTES_MAX + 1
+        await client.send_all(ORDER + CHUNKED + b"%x\r\n" % size + b" " * size)
+
+        with trio.fail_after(20):
+            assert (await client.receive_some()).startswith(b"HTTP/1.1 413")
+        await client.aclose()
 
 
 async def test_an_event_stream_outlives_every_timeout(mock_clock):

@@ -35,7 +35,7 @@ def agent(machine: Machine) -> Iterator[FakeAgent]:
         yield agent
 
 
-def started(machine: Machine, *words: str, **options: object) -> "subprocess.Popen[str]":
+def started(machine: Machine, *words: str, **options: object) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "esnode", "cluster", *words],
         cwd=REPOSITORY,

@@ -103,7 +103,7 @@ def test_session_is_reopened_for_a_lost_device_during_an_event_wait(
         while not is_over.is_set():
             try:
                 driver.wait_events(10.0)
-            except (DeviceFault, DriverUnavailable):
+            except DeviceFault, DriverUnavailable:
                 continue
 
     listener = threading.Thread(target=listen)

@@ -88,7 +88,7 @@ async def test_the_gate_file_follows_the_gate(tmp_path: Path) -> None:
     def says(is_open: bool) -> bool:
         try:
             return json.loads(file.read_text())["is_open"] is is_open
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     async with trio.open_nursery() as nursery:
