@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 
-PYTHON=3.12
+PYTHON=$(cat ../../.python-version)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

@@ -3,7 +3,7 @@
 A separate daemon, so that jobs outlive the agent. One runs per job, so keep imports minimal. As a
 subreaper it adopts the job's orphans and knows when all have exited.
 
-It imports all of its esnode modules at its start, because an upgrade may replace or move them.
+It imports all of its modules at its start, because an upgrade may replace esnode and Python.
 
 A job's *epoch* increases whenever the job changes its node. The *fence* is a file with the highest
 epoch that has started in the job's directory; a supervisor of a lower epoch must not run the job.
@@ -20,6 +20,9 @@ import json
 import os
 import sys
 import time
+
+if sys.platform != "win32":
+    import tty  # noqa: F401  # with termios, for a later `job exec`
 
 ROOT = os.path.dirname(os.path.abspath(__file__))
 for _ in "supervisor", "jobs", "esnode":

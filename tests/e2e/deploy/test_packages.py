@@ -19,6 +19,7 @@ KEPT_FILES = ["/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-budget", "/var/
 CONTAINER_ON_REQUEST = """
 while sleep 0.2; do
     if rm /tmp/$1.request 2> /dev/null; then docker run --gpus all image > /tmp/$1.container; fi
+    if [ -e /tmp/$1.end ]; then exit 0; fi
 done
 """
 
@@ -143,6 +144,12 @@ def test_an_upgrade_from_the_last_release_keeps_the_budget_and_the_jobs(
 
     host.run("esnode job cancel first")
     host.wait_for("pgrep -u member -fx 'sh train.sh queued'")
+
+    # Each supervisor outlives the Python that has started it.
+    host.run("touch /tmp/second.end; esnode job wait second --timeout 60s")
+    host.run(f"dpkg -i {host.upload(released_packages.deb)}; esnode power gate")
+    host.wait_for("runuser -u member -- esnode job exec queued -- true")
+    host.run("touch /tmp/queued.end; esnode job wait queued --timeout 60s")
 
 
 @pytest.mark.parametrize("kind", ["rpm", "tar"])

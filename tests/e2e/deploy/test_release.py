@@ -51,6 +51,7 @@ def test_second_build_is_identical_and_installs_from_its_release_url(packages, t
 def test_download_that_differs_from_the_lock_stops_the_build(tmp_path, lock, code, message):
     find_program("micromamba")
     shutil.copytree(REPOSITORY / "deploy", tmp_path / "deploy")
+    shutil.copy(REPOSITORY / ".python-version", tmp_path)
     for path in tmp_path.glob(f"deploy/lock/{lock}"):
         path.write_text(re.sub(r"[0-9a-f]{64}", "0" * 64, path.read_text()))
     command = (tmp_path / "deploy/build.sh", "--format", "tar", "--out", tmp_path / "out")
