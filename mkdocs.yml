@@ -2,6 +2,8 @@ site_name: esnode
 docs_dir: docs
 theme: readthedocs
 strict: true
+hooks:
+  - docs/_tools/security_page.py
 extra_css:
   - extra.css
 exclude_docs: |
@@ -85,10 +87,12 @@ nav:
       - Codes: codes.md
       - State directory: state-directory.md
       - Compatibility: compatibility.md
+      - Security model: security.md
   - For contributors:
       - Architecture: internals/architecture.md
       - Power proofs and methods: internals/power-proofs.md
       - Protocol: internals/protocol.md
+      - Internal documents: internals/documents.md
       - Identity: internals/identity.md
       - Simulation: internals/simulation.md
       - Test coverage: internals/test-coverage.md

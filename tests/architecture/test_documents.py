@@ -44,6 +44,7 @@ def generator() -> ModuleType:
         "cli.md",
         "http-api.md",
         "json.md",
+        "internals/documents.md",
         "job-fields.md",
         "codes.md",
         "openapi.json",
@@ -140,8 +141,9 @@ def test_published_schema_checks_a_document_by_its_format() -> None:
 def test_json_reference_lists_exactly_the_schemas_in_the_source(generator: ModuleType) -> None:
     schema = re.compile(r"\besnode\.[a-z_.-]+/\d+")
     source = "".join(path.read_text(encoding="utf-8") for path in files(*PACKAGES))
+    pages = generator.render_json() + generator.render_internal_json()
 
-    assert set(schema.findall(generator.render_json())) == set(schema.findall(source))
+    assert set(schema.findall(pages)) == set(schema.findall(source))
 
 
 def test_json_reference_names_only_commands_that_print_json(generator: ModuleType) -> None:
