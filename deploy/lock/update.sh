@@ -14,7 +14,7 @@ for platform in linux-64 linux-aarch64 osx-arm64 win-64; do
         jq -r '.actions.LINK[] | select(.name | IN("pip", "setuptools", "wheel", "packaging") | not)
             | "\(.subdir)/\(.fn)#\(.sha256)"' | LC_ALL=C sort > "$work/python-$platform.txt"
 done
-compile() { uv pip compile --quiet --universal --python-version $PYTHON --generate-hashes --no-header --no-annotate "$@"; }
+compile() { uv pip compile --quiet --universal --python-version "$PYTHON" --generate-hashes --no-header --no-annotate "$@"; }
 compile ../../pyproject.toml --extra meters > "$work/requirements.txt"
 printf '%s\n' distlib setuptools uv | compile - > "$work/tools.txt"
 cp "$work"/*.txt .

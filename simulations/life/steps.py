@@ -4,24 +4,26 @@ import random
 from collections.abc import Iterable, Iterator
 from zlib import crc32
 
-from simulations.life import cabling_operations as _cabling_operations  # noqa: F401  # they register
-from simulations.life import defect_operations as _defect_operations  # noqa: F401  # they register
-from simulations.life import feed_operations as _feed_operations  # noqa: F401  # they register
-from simulations.life import ignore_operations as _ignore_operations  # noqa: F401  # they register
-from simulations.life import incidents as _incidents  # noqa: F401  # they register
-from simulations.life import job_operations as _job_operations  # noqa: F401  # they register
-from simulations.life import mixed_queue_operations as _mixed_queue_operations  # noqa: F401  # they register
-from simulations.life import node_fault_operations as _node_fault_operations  # noqa: F401  # they register
-from simulations.life import operator_operations as _operator_operations  # noqa: F401  # they register
-from simulations.life import pipeline_operations as _pipeline_operations  # noqa: F401
-from simulations.life import queue_operations as _queue_operations  # noqa: F401  # they register
-from simulations.life import rack_meter_operations as _rack_meter_operations  # noqa: F401  # they register
-from simulations.life import second_feed_operations as _second_feed_operations  # noqa: F401  # they register
-from simulations.life import sharing_operations as _sharing_operations  # noqa: F401  # they register
-from simulations.life import site_age_operations as _site_age_operations  # noqa: F401  # they register
-from simulations.life import slow_fault_operations as _slow_fault_operations  # noqa: F401  # they register
-from simulations.life import wait_operations as _wait_operations  # noqa: F401  # they register
-from simulations.life import wiring_operations as _wiring_operations  # noqa: F401  # they register
+from simulations.life import (  # noqa: F401  # each registers its operations
+    cabling_operations,
+    defect_operations,
+    feed_operations,
+    ignore_operations,
+    incidents,
+    job_operations,
+    mixed_queue_operations,
+    node_fault_operations,
+    operator_operations,
+    pipeline_operations,
+    queue_operations,
+    rack_meter_operations,
+    second_feed_operations,
+    sharing_operations,
+    site_age_operations,
+    slow_fault_operations,
+    wait_operations,
+    wiring_operations,
+)
 from simulations.life.operations import OPERATIONS
 
 Step = tuple[str, ...]

@@ -22,7 +22,8 @@ from tests.benchmarks.measuring import machine_line
 from tests.support.builders.projects import commit_all, write_files
 
 PROGRAM = Path(sys.executable).with_name("esnode")
-IDLE_SECONDS = 20
+IDLE_SECONDS = 180
+"""Long enough that one periodic task of an agent does not decide the ratio."""
 
 
 @contextmanager

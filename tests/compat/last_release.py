@@ -38,8 +38,7 @@ def _export(version, folder):
     """Write a release's files, or without a version those of the checkout."""
     if version:
         with tarfile.open(fileobj=io.BytesIO(_git("archive", COMMITS[version]))) as archive:
-            archive.extraction_filter = getattr(tarfile, "fully_trusted_filter", None)
-            archive.extractall(folder)
+            archive.extractall(folder, filter="fully_trusted")
         return
     listed = _git("ls-files", "-z", "--cached", "--others", "--exclude-standard")
     for name in listed.decode().split("\0"):

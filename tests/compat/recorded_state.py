@@ -7,6 +7,9 @@ agents served just before they stopped. From 0.4.0 to 0.11.0, the rack is in a r
 rack, which trades no watts because its agent is too old. From 0.6.0 on, the archive also has
 trainings that the release's hook has saved. Its keys were made for the recording, and protect
 nothing. Recording 0.1.0 again would need the package `starlette`.
+
+The hook recognizes a script by its bytecode. When the training environment gets another Python,
+record each release's trainings again, with `_record_trainings`.
 """
 
 import json

@@ -36,11 +36,13 @@ COMMITS = {
 }
 LAST_RELEASE = list(COMMITS)[-1]
 """The release whose documented interfaces must keep working."""
+OWN_DEPENDENCIES = ("quart==0.22.0", "quart-trio==0.12.0")
+"""No release up to 0.12.0 runs with the versions that this code needs."""
 
 
 @dataclass(frozen=True)
 class Release:
-    """The released source tree. It uses the dependencies of the current environment."""
+    """The released source tree. It uses the current dependencies, except `OWN_DEPENDENCIES`."""
 
     path: Path
     version: str
@@ -97,6 +99,9 @@ def _unpack(folder, version):
     with zipfile.ZipFile(archive) as files:
         files.extractall(folder)
     archive.unlink()
+    pip = (sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", folder)
+    if (done := subprocess.run([*pip, *OWN_DEPENDENCIES], capture_output=True)).returncode:
+        pytest.skip(f"pip cannot install the dependencies of {version}: {done.stderr[-200:]}")
     with (folder / "esnode" / "__init__.py").open("a") as file:
         file.write(f'__version__ += "{release.marker}"\n')
     return release

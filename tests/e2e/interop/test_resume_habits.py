@@ -161,6 +161,20 @@ def test_equal_data_resumes_in_a_fresh_interpreter_with_another_hash_seed(job, s
     assert job.status().warnings == ()
 
 
+def test_workers_of_a_fork_server_resume_exactly(job, server):
+    """Python 3.14 starts a loader's workers that way, and they import the script again."""
+    job.server = FreshInterpreters(server)
+    job.variables["START_METHOD"] = "forkserver"
+    command = PROGRAMS / "lightning_fit.py", "--workers=1", "--steps=12"
+    expected = job.undisturbed(*command).weights
+    job.stopped_after("step 5", *command)
+
+    resumed = job.start(*command).finish()
+
+    assert (len(resumed.steps), resumed.weights) == (7, expected)
+    assert job.status().warnings == ()
+
+
 def test_progress_log_and_time_index_leave_the_verdict_exact(job, server):
     has_pandas = any(server.training.folder.glob("lib/*/site-packages/pandas"))
 

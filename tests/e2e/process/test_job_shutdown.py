@@ -6,6 +6,7 @@ That holds in whichever order the agent and the jobs' processes get their signal
 import json
 import os
 import signal
+import subprocess
 import time
 from types import SimpleNamespace
 
@@ -199,7 +200,8 @@ def test_success_just_before_the_agents_signal_stays_a_success(supervised, verb)
 
 @pytest.mark.parametrize(("answer", "expected"), [(b"stopping\n", True), (b"degraded\n", False)])
 def test_only_a_stopping_systemd_means_a_shutdown(monkeypatch, answer, expected):
-    monkeypatch.setattr(_system_state.os.path, "isdir", lambda path: True)
+    monkeypatch.setattr(_system_state, "_HAS_SYSTEMD", True)
+    monkeypatch.setattr(_system_state, "subprocess", subprocess, raising=False)
     monkeypatch.setattr("subprocess.run", lambda *_, **__: SimpleNamespace(stdout=answer))
 
     assert _system_state.is_system_stopping() is expected

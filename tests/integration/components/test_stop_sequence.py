@@ -51,10 +51,17 @@ subprocess.Popen(["perl", "-e", "$SIG{TERM} = sub { sleep 1; exit }; sleep 280"]
 subprocess.run(sys.argv[1:])""",
     "in a pool": """
 from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
 def train():
     sys.exit = os._exit  # the pool would catch SystemExit, and keep its worker
     code = sys.argv[3]; sys.argv[1] = sys.argv[4]; exec(code, {})
-ProcessPoolExecutor(1).submit(train).exception()""",
+ProcessPoolExecutor(1, get_context("fork")).submit(train).exception()""",
+    "in a pool of a fork server": """
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
+code = "import os, sys; sys.exit = os._exit; sys.argv[1] = sys.argv[4]; "
+code += "sys.stdout.reconfigure(line_buffering=True)" + sys.argv[3]
+ProcessPoolExecutor(1, get_context("forkserver")).submit(exec, code, {}).exception()""",
 }
 STYLES = [("terminate", signal.SIGTERM), ("signal", signal.SIGUSR1)]
 

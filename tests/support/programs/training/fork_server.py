@@ -8,6 +8,7 @@ import atexit
 import gc
 import importlib
 import json
+import multiprocessing
 import os
 import runpy
 import sys
@@ -64,6 +65,8 @@ def run(request):
     sys.argv = request["arguments"]
     # As at the start of a Python. Older hooks have no such step.
     getattr(sys.modules["esnode_hook.startup"], "take_out_state", lambda: None)()
+    # As before Python 3.14. Most scripts have no main guard, and a new Python imports for seconds.
+    multiprocessing.set_start_method("fork", force=True)
     reseed()
     runpy.run_path(sys.argv[0], run_name="__main__")
     # Unloading the frameworks would take longer than the training.
