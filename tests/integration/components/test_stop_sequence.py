@@ -96,6 +96,28 @@ def test_program_with_its_own_handler_saves_behind_a_script(
     assert (tmp_path / "out/last.pt").exists()
 
 
+FLAG_TRAPS = {
+    "variable": "trap 'LAST=1' USR1",
+    "message": """trap "echo 'time is short' >log; export LAST=1" SIGUSR1""",
+    "function": "last() {\n    touch STOP  # see below\n    LAST=1\n}\ntrap last USR1",
+    "beside an exit trap": "trap : EXIT; trap 'LAST=1' USR1",
+}
+
+
+@pytest.mark.parametrize("name", FLAG_TRAPS)
+def test_warning_spares_the_commands_of_a_script_that_only_sets_a_flag(tmp_path, scheduler, name):
+    """The script would take the killed round for finished, and exit with 0."""
+    wrapper = f"""{FLAG_TRAPS[name]}\n"$@"; echo "code $?, last $LAST" """
+    variables = scheduler | {"TMPDIR": str(tmp_path)}
+    with under_esnode_instrument(tmp_path, wrapper, "periodic", **variables) as process:
+        process.send_signal(signal.SIGUSR1)
+        wait_until(lambda: any(tmp_path.glob("esnode-*/passing")), seconds=60, why="the signal")
+        (tmp_path / "finish").touch()
+        printed, _ = process.communicate(timeout=100)
+
+    assert (process.returncode, printed) == (0, "code 0, last 1\n")
+
+
 def test_warning_ends_make_after_the_save(tmp_path, scheduler):
     (tmp_path / "Makefile").write_text(f"all:\n\t@$(PYTHON) -u train.py signal\n\t@{NEXT}\n")
     wrapper = 'printf %s "$3" >train.py; exec make PYTHON="$1"'

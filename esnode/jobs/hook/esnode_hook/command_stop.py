@@ -127,6 +127,8 @@ class CommandStop:
             if process_tree.parent_of(child) != shell  # a daemon
             or process_tree.age_seconds(processes[child]) < signal_age_seconds  # the trap's own
             or self._is_in_background(roles, child)
+            # Such a script lets its command finish, and would take a killed one for finished.
+            or (number != signal.SIGTERM and bash_traps.only_sets_flag(shell, number))
         }
         return order_under_scheduler(roles, number, left_to_trap)
 
