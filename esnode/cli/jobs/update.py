@@ -131,11 +131,37 @@ def _changes(
     if command:
         after["command"] = list(command)
         if not given.get("is_forced"):
+            _refuse_other_kind(spec, command)
             refuse_certain_failures(after, is_local=is_local)
         if is_local:
+            variables = {**_asked_for_by_container(spec, command), **variables}
             variables |= _present_files(spec, after, endpoint)
     changes = differences(before, after) | ({"command": list(command)} if command else {})
     return changes | ({"environment": variables} if variables else {})
+
+
+def _refuse_other_kind(old: JobSpec, command: tuple[str, ...]) -> None:
+    """A container would get the shell's variables, and any other command would lack them."""
+    from esnode.jobs.model.container_command import container_command
+
+    if (container_command(old.command) is None) != (container_command(command) is None):
+        fail(
+            "Only one of the old and the new command runs a container, so the job has the wrong "
+            "variables for the new command. Submit a new job, or add --force to keep them.",
+            code=EXIT_USAGE,
+        )
+
+
+def _asked_for_by_container(old: JobSpec, command: tuple[str, ...]) -> dict[str, str]:
+    """Return the caller's variables that the command names with `-e NAME`, and the job lacks."""
+    from esnode.cli.jobs.submit.caller_environment import caller_environment
+    from esnode.jobs.model.container_command import container_command
+
+    if (container := container_command(command)) is None:
+        return {}
+    lacking = set(container.values("-e", "--env")) - dict(old.environment).keys()
+    passed = caller_environment(command).passed
+    return {name: value for name, value in passed.items() if name in lacking}
 
 
 def _present_files(old: JobSpec, document: SpecDocument, endpoint: AgentEndpoint) -> dict[str, str]:

@@ -130,3 +130,28 @@ def test_a_time_limit_is_an_end_only_for_after_any(user):
     user.wait_for(lenient, "succeeded")
 
     assert json.loads(user.job("show", "--json", strict).stdout)["state"] == "queued"
+
+
+def test_a_new_container_command_gets_the_variables_that_it_asks_for(user, tmp_path):
+    write_files(tmp_path, {"bin/docker": "#!/bin/sh\n"})
+    (tmp_path / "bin/docker").chmod(0o755)
+    run = "--", str(tmp_path / "bin/docker"), "run", "-e", "SEED"
+    gate, _ = user.submit("--", "sh", "-c", user.wait_for_go)
+    user.variables = {"SEED": "1"}
+    job, _ = user.submit(f"--after={gate}", *run, "box")
+    user.variables = {"SEED": "2", "HF_TOKEN": "hf_" + "x" * 30, "OTHER": "3"}
+
+    user.job("update", job, *run, "-e", "HF_TOKEN", "box")
+
+    shown = json.loads(user.job("show", "--json", "--with-values", job).stdout)
+    user.job("cancel", job)
+    values = map(shown["spec"]["environment"].get, user.variables)
+    assert list(values) == ["1", user.variables["HF_TOKEN"], None]
+
+
+def test_a_job_does_not_carry_its_shells_variables_into_a_container(user):
+    gate, _ = user.submit("--", "sh", "-c", user.wait_for_go)
+    job, _ = user.submit(f"--after={gate}", "--", "true")
+
+    with pytest.raises(AssertionError, match="Submit a new job"):
+        user.job("update", job, "--", "docker", "run", "box")
