@@ -38,7 +38,7 @@ WRAPPERS = {
     "background": f'"$@" & wait; {NEXT}',
     "retry": f'until "$@"; do {NEXT}; done; {NEXT}',
     "launcher": f'timeout 600 "$@"; {NEXT}',
-    "daemon": f'mkfifo lines; (setsid "$@" >lines &); cat lines; {NEXT}',
+    "daemon": f'mkfifo lines; (setsid "$@" 3>lines &); cat lines; {NEXT}',
     "exit trap": f"""trap 'test $? != 0 || rm -r out' EXIT; "$@"; {NEXT}""",
     "exit trap and background": f"""trap 'test -e out || echo early' EXIT; "$@" & wait; {NEXT}""",
     "own traps": f"""trap 'exit 143' TERM; trap 'exit 138' USR1; "$@"; {NEXT}""",
@@ -96,18 +96,21 @@ def test_program_with_its_own_handler_saves_behind_a_script(
     assert (tmp_path / "out/last.pt").exists()
 
 
+WITHOUT_PYTHON = """perl -e '$| = 1; print "training\\n"; sleep 1 until -e "finish"'"""
 FLAG_TRAPS = {
     "variable": "trap 'LAST=1' USR1",
     "message": """trap "echo 'time is short' >log; export LAST=1" SIGUSR1""",
     "function": "last() {\n    touch STOP  # see below\n    LAST=1\n}\ntrap last USR1",
     "beside an exit trap": "trap : EXIT; trap 'LAST=1' USR1",
+    "any command": "trap 'date >log && LAST=1' USR1",
 }
 
 
 @pytest.mark.parametrize("name", FLAG_TRAPS)
-def test_warning_spares_the_commands_of_a_script_that_only_sets_a_flag(tmp_path, scheduler, name):
+@pytest.mark.parametrize("command", ['"$@"', WITHOUT_PYTHON], ids=["python", "perl"])
+def test_warning_spares_the_commands_of_a_script_that_traps_it(tmp_path, scheduler, name, command):
     """The script would take the killed round for finished, and exit with 0."""
-    wrapper = f"""{FLAG_TRAPS[name]}\n"$@"; echo "code $?, last $LAST" """
+    wrapper = f"""{FLAG_TRAPS[name]}\n{command}; echo "code $?, last $LAST" """
     variables = scheduler | {"TMPDIR": str(tmp_path)}
     with under_esnode_instrument(tmp_path, wrapper, "periodic", **variables) as process:
         process.send_signal(signal.SIGUSR1)
@@ -116,6 +119,18 @@ def test_warning_spares_the_commands_of_a_script_that_only_sets_a_flag(tmp_path,
         printed, _ = process.communicate(timeout=100)
 
     assert (process.returncode, printed) == (0, "code 0, last 1\n")
+
+
+def test_script_that_ignores_the_warning_runs_to_its_end(tmp_path, scheduler):
+    variables = scheduler | {"TMPDIR": str(tmp_path)}
+    wrapper = """trap '' USR1; "$@"; echo published"""
+    with under_esnode_instrument(tmp_path, wrapper, "signal", **variables) as process:
+        process.send_signal(signal.SIGUSR1)
+        wait_until(lambda: any(tmp_path.glob("esnode-*/passing")), seconds=60, why="the signal")
+        (tmp_path / "finish").touch()
+        printed, _ = process.communicate(timeout=100)
+
+    assert (process.returncode, printed) == (0, "published\n")
 
 
 def test_warning_ends_make_after_the_save(tmp_path, scheduler):

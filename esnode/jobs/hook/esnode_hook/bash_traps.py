@@ -20,13 +20,11 @@ _EXIT = 0
 """The number by which `trap` knows EXIT."""
 _TRAP_COMMAND = re.compile(
     r"""\btrap[ \t]+(?:--[ \t]+)?
-    ('[^']*' | "(?:\\.|[^"\\])*" | [^\s'"-]\S*)
+    (?:'[^']*' | "(?:\\.|[^"\\])*" | [^\s'"-]\S*)
     ((?:[ \t]+\w+)+)""",
     re.VERBOSE | re.DOTALL,
 )
 """Matches `trap ACTION SIGNAL...`, but not `trap - SIGNAL`, which removes a trap."""
-_FLAG = re.compile(r"touch\b.*|(?:export\s+)?\w+=\S*")
-_MESSAGE = re.compile(r"(?:echo|printf)\b.*")
 
 
 def has_trap(pid: int) -> bool:
@@ -80,32 +78,7 @@ def sets_exit_trap(code: str) -> bool:
 
 def trap_commands(code: str) -> list[frozenset[int]]:
     """Return the signal numbers of each `trap` command that sets an action."""
-    return [_numbers(words.split()) for _, words in _TRAP_COMMAND.findall(code)]
-
-
-def only_sets_flag(pid: int, number: int) -> bool:
-    """Return whether a bash answers this signal by setting a variable or touching a file."""
-    return has_only_flag_traps(_code(pid) or "", number)
-
-
-def has_only_flag_traps(code: str, number: int) -> bool:
-    """Return whether this text traps the signal, and each such trap only sets a flag."""
-    traps = _TRAP_COMMAND.findall(code)
-    actions = [action for action, words in traps if number in _numbers(words.split())]
-    return bool(actions) and all(_sets_only_flag(action, code) for action in actions)
-
-
-def _sets_only_flag(action: str, code: str) -> bool:
-    """The action may also print messages, and may be the name of a function in `code`."""
-    if action[0] in "'\"":
-        action = action[1:-1]
-    definition = rf"\b{re.escape(action)}\s*(?:\(\))?\s*\{{(.*?)[;\n]\s*\}}"
-    if action.isidentifier() and (function := re.search(definition, code, re.DOTALL)):
-        action = function[1]
-    without_strings = re.sub(r"""'[^']*'|"[^"]*"|(?<!\S)#[^\n]*|>&""", "", action)
-    commands = filter(None, map(str.strip, re.split(r"[;&|\n]", without_strings)))
-    others = [command for command in commands if not _MESSAGE.fullmatch(command)]
-    return bool(others) and all(map(_FLAG.fullmatch, others))
+    return [_numbers(words.split()) for words in _TRAP_COMMAND.findall(code)]
 
 
 def _numbers(words: list[str]) -> frozenset[int]:

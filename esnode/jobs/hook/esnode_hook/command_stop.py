@@ -66,6 +66,14 @@ class CommandStop:
         if self.is_after_save:
             self.limit_leftovers()
 
+    def withdraw(self) -> None:
+        """Let the programs run on after a warning. A script's own trap still gets that warning."""
+        roles = ProcessRoles(self.sequence.processes, self._environments)
+        number = self.sequence.number
+        scripts = (pid for pid in self.sequence.deferred if _decides_for_itself(roles, pid, number))
+        process_tree.send_signal({pid: self.sequence.processes[pid] for pid in scripts}, number)
+        self.sequence.withdraw()
+
     def limit_leftovers(self) -> None:
         """Start the time after which `poll` kills the remaining processes."""
         if self._kill_at is None:
@@ -122,27 +130,14 @@ class CommandStop:
         left_to_trap = {
             child: shell
             for shell in roles.pids
-            if self._decides_for_itself(roles, shell)
+            if _decides_for_itself(roles, shell, number)
             for child in roles.children(shell)
             if process_tree.parent_of(child) != shell  # a daemon
             or process_tree.age_seconds(processes[child]) < signal_age_seconds  # the trap's own
             or self._is_in_background(roles, child)
-            # Such a script lets its command finish, and would take a killed one for finished.
-            or (number != signal.SIGTERM and bash_traps.only_sets_flag(shell, number))
+            or _is_spared_warning(roles, shell, child, number)
         }
         return order_under_scheduler(roles, number, left_to_trap)
-
-    def _decides_for_itself(self, roles: ProcessRoles, pid: int) -> bool:
-        """Return whether this is the outermost script, and has its own trap for the signal.
-
-        The trap may send its background commands another signal, which they handle. A foreground
-        command needs the signal from here, because the trap runs only after that command.
-        """
-        number = self.sequence.number
-        if not roles.is_trapping_shell(pid, number) or any(map(roles.is_shell, roles.above(pid))):
-            return False
-        trapped = bash_traps.trapped_signals(pid)
-        return trapped is None or number in trapped
 
     def _is_in_background(self, roles: ProcessRoles, pid: int) -> bool:
         """A script starts a background command with SIGQUIT ignored, and without an input."""
@@ -153,3 +148,33 @@ class CommandStop:
         if roles.catches(pid, signal.SIGQUIT) and self.sequence.number != signal.SIGTERM:
             return os.path.realpath(f"/proc/{pid}/fd/0") == os.devnull
         return roles.ignores(pid, signal.SIGQUIT)
+
+
+def has_script_for_warning() -> bool:
+    """Return whether the command is a script that traps or ignores SIGUSR1."""
+    roles = ProcessRoles(process_tree.descendants(), EnvironmentReader())
+    return any(_decides_for_itself(roles, pid, signal.SIGUSR1) for pid in roles.pids)
+
+
+def _decides_for_itself(roles: ProcessRoles, pid: int, number: int) -> bool:
+    """Return whether this is the outermost script, and has its own trap for the signal.
+
+    The trap may send its background commands another signal, which they handle. A foreground
+    command needs the signal from here, because the trap runs only after that command.
+    """
+    if not roles.is_shell(pid) or any(map(roles.is_shell, roles.above(pid))):
+        return False
+    if number != signal.SIGTERM and roles.ignores(pid, number):
+        return True
+    if not roles.is_trapping_shell(pid, number):
+        return False
+    trapped = bash_traps.trapped_signals(pid)
+    return trapped is None or number in trapped
+
+
+def _is_spared_warning(roles: ProcessRoles, shell: int, command: int, number: int) -> bool:
+    """A script that survives a warning would take a command that the warning ends for finished."""
+    if number == signal.SIGTERM:
+        return False
+    programs = [command, *roles.below(command)]
+    return roles.ignores(shell, number) or set(roles.savers(number)).isdisjoint(programs)

@@ -18,7 +18,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from . import bash_startup, process_reports, process_tree, shell_suspension
-from .command_stop import CommandStop
+from .command_stop import CommandStop, has_script_for_warning
 from .formats import EXIT_CODE
 from .messages import describe, log
 from .process_environments import EnvironmentReader
@@ -132,7 +132,7 @@ class Supervisor:
         if not is_after_save and self._has_saved() and not self._is_training():
             self._stop_after_save()
         elif self._stop is not None and not is_after_save and self._is_spared(self._stop):
-            self._stop.sequence.withdraw()
+            self._stop.withdraw()
             self._stop = None
         if self._stop is not None:
             self._is_stop_over = self._stop.poll()
@@ -172,7 +172,8 @@ class Supervisor:
             return
         if reason:
             log(f"SIGUSR1 received, but {reason}; it may run until its time limit")
-        self._mark(RUNNING_ON_FILE, is_set=bool(reason))
+        is_left_to_script = number == signal.SIGUSR1 and has_script_for_warning()
+        self._mark(RUNNING_ON_FILE, is_set=bool(reason) or is_left_to_script)
         self._mark(SAVING_FILE, is_set=False)
         # A Python that has the scheduler's signal too still awaits the decision, and takes the two
         # signals for one.
