@@ -113,12 +113,13 @@ def test_exit_trap_survives_the_end_of_the_scripts_log_filter(tmp_path, command,
 @pytest.mark.parametrize(
     "lines",
     [
-        "trap 'exit 1' TERM; trap - TERM; trap 'touch done' EXIT",
-        "trap 'touch done' EXIT; trap - INT TERM",
+        "trap 'exit 1' TERM; trap - TERM; trap ': >done' EXIT",
+        "trap ': >done' EXIT; trap - INT TERM",
         """trap : EXIT; [ -n "$(trap -p TERM)" ] || trap 'touch done; exit 1' TERM""",
     ],
 )
 def test_script_that_manages_its_traps_keeps_them(tmp_path, lines):
+    """Without the shield, a program that the EXIT trap starts may get the stop signal too."""
     with script_job(tmp_path, f"{lines}; {PREPARATION}; :") as process:
         wait_for_preparation(process)
         signal_as_slurm(process, signal.SIGTERM)
