@@ -37,8 +37,7 @@ def agent(tmp_path_factory):
 
 def submit(agent, folder, *words):
     options = ("--json", "--instrument", "--checkpoint=out", "--preemptible", f"--workdir={folder}")
-    document, *_notes = job_command(agent, "submit", *options, *words).splitlines()
-    job = json.loads(document)["id"]
+    job = json.loads(job_command(agent, "submit", *options, *words))["id"]
     wait_until(lambda: "started" in output(agent, job), seconds=60, why="the start")
     return job
 

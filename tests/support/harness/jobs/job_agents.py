@@ -12,13 +12,16 @@ ENDED = ("succeeded", "failed", "stopped", "interrupted")
 
 
 def job_command(agent: AgentProcess, *arguments: str, code: int = 0) -> str:
-    """Run an `esnode job` command against this agent, and return all of its output."""
+    """Run an `esnode job` command against this agent, and return its output.
+
+    That includes the notes on standard error, unless the output is a JSON document.
+    """
     done = run_esnode(
         agent.state_dir.parent, "--state-dir", str(agent.state_dir), "job", *arguments
     )
     assert done.returncode == code, (done.returncode, done.stdout, done.stderr)
     assert "Traceback" not in done.stderr
-    return done.stdout + done.stderr
+    return done.stdout if "--json" in arguments and code == 0 else done.stdout + done.stderr
 
 
 def write_spec(agent: AgentProcess, text: str) -> str:
