@@ -52,7 +52,7 @@ def mixed_queue(life: Cluster, node: str, draw: int, fault: str) -> None:
 
 
 class _Run:
-    """The jobs of one operation, in a cluster that is otherwise idle."""
+    """The jobs of one operation, which are compared while nothing else interferes."""
 
     def __init__(self, life: Cluster, login: Server, rng: random.Random) -> None:
         self._life = life
@@ -70,8 +70,7 @@ class _Run:
         self._ends_count = 0
         self._admitted: list[Request] = []
         self._note_interference()
-        is_idle = self._is_comparable and not (life.unrecovered or life.expected.drained)
-        if len(life.servers) < 2 or not is_idle:
+        if len(life.servers) < 2 or life.unrecovered or life.expected.drained:
             raise Skip
 
     def __enter__(self) -> None:

@@ -3,6 +3,7 @@ stopped.
 """
 
 import contextlib
+import re
 
 import pytest
 
@@ -33,6 +34,9 @@ def server(tmp_path_factory):
     + [("trainer", layer) for layer in LAYERS if layer != "scripted"],  # Trainer rejects that one
 )
 def test_layer_of_pytorch_is_left_as_it_is(server, tmp_path, framework, layer):
+    (torch,) = server.training.folder.glob("lib/*/site-packages/torch-*.dist-info")
+    if layer == "scripted" and tuple(map(int, re.findall(r"\d+", torch.name)[:2])) >= (2, 16):
+        pytest.skip("this PyTorch has no torch.jit.script")
     command = (PROGRAMS / "layers_of_pytorch.py", framework, layer)
     with contextlib.closing(HookedJob(server, tmp_path)) as job:
         job.first_arguments = []
