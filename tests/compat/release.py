@@ -102,6 +102,10 @@ def _unpack(folder, version):
     pip = (sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", folder)
     if (done := subprocess.run([*pip, *OWN_DEPENDENCIES], capture_output=True)).returncode:
         pytest.skip(f"pip cannot install the dependencies of {version}: {done.stderr[-200:]}")
+    if version == "0.3.0":  # Python 3.14's dataclasses refuse such a property
+        aliases = folder / "cluster/_compat.py"
+        getter = "lambda owner: getattr(owner, field)"
+        aliases.write_text(aliases.read_text().replace("attrgetter(field)", getter))
     with (folder / "esnode" / "__init__.py").open("a") as file:
         file.write(f'__version__ += "{release.marker}"\n')
     return release

@@ -71,7 +71,7 @@ def test_each_user_runs_and_reads_only_their_own_jobs(machine):
 
     (remedy,) = re.findall(r"`(sudo .*?)`", denial(machine, OTHER, "esnode job submit -- true"))
     machine.run(ADMIN, remedy)
-    submit = re.search(r"esnode job submit --gpus 1 --name train .*", JOBS_PAGE)[0]
+    submit = re.search(r"esnode job submit --gpus 1 --name train -- .*", JOBS_PAGE)[0]
     for user in ADMIN, OTHER:
         command = submit.replace("--name train -- python", f"--name {user} -- python3")
         output = machine.run(user, f"touch hold\nDATA_ID=private-{user} {command}")
