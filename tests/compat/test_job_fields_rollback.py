@@ -140,7 +140,9 @@ def test_kept_and_live_files_survive_a_rollback(
     with ExitStack() as stack:
         stack.callback((tmp_path / "open").touch)
         with node.running({}):
-            node.submit("--gpus=2", "--", "sh", "-c", "until [ -e open ]; do sleep 0.1; done")
+            script = "touch began; until [ -e open ]; do sleep 0.1; done"
+            node.submit("--gpus=2", "--", "sh", "-c", script)
+            wait_until((tmp_path / "began").exists, seconds=60, why="the first job's start")
             write_project(tmp_path, "old")
             kept = node.submit("--gpus=1", "--", sys.executable, "train.py")
             live = node.submit("--gpus=1", "--live-files", "--", sys.executable, "train.py")

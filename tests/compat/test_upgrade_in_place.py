@@ -53,6 +53,8 @@ class Node:
     def install(self, source):
         for package in PACKAGES:
             shutil.copytree(source / package, self.site / package)
+        for dependency in source.glob("quart*"):  # a release has its own
+            shutil.copytree(dependency, self.site / dependency.name)
 
     def start(self):
         agent = running_agent(self.folder, *FLAGS, **self.environment)
