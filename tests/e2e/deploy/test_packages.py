@@ -146,10 +146,10 @@ def test_an_upgrade_from_the_last_release_keeps_the_budget_and_the_jobs(
     host.wait_for("pgrep -u member -fx 'sh train.sh queued'")
 
     # Each supervisor outlives the Python that has started it.
-    host.run("touch /tmp/second.end; esnode job wait second --timeout 60s")
+    host.run("touch /tmp/second.end; timeout 60 esnode job wait second")
     host.run(f"dpkg -i {host.upload(released_packages.deb)}; esnode power gate")
     host.wait_for("runuser -u member -- esnode job exec queued -- true")
-    host.run("touch /tmp/queued.end; esnode job wait queued --timeout 60s")
+    host.run("touch /tmp/queued.end; timeout 60 esnode job wait queued")
 
 
 @pytest.mark.parametrize("kind", ["rpm", "tar"])
