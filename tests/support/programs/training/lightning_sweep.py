@@ -1,10 +1,15 @@
 """A Lightning script for Hydra's `--multirun`."""
 
+import argparse
+
 import generated_parts as parts
 import hydra
 import lightning
 import torch
 from lightning_parts import QUIET, Regression
+
+# Python 3.14 refuses one of Hydra 1.3's help texts.
+argparse.ArgumentParser._check_help = lambda *_: None
 
 
 @hydra.main(version_base=None)

@@ -1,5 +1,6 @@
 """A Trainer script under Hydra, which gives every start a new working directory."""
 
+import argparse
 import os
 from dataclasses import dataclass
 
@@ -7,6 +8,9 @@ import generated_parts as parts
 import hydra
 import trainer_parts
 from hydra.core.config_store import ConfigStore
+
+# Python 3.14 refuses one of Hydra 1.3's help texts.
+argparse.ArgumentParser._check_help = lambda *_: None
 
 
 @dataclass
