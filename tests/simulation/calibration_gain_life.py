@@ -43,6 +43,12 @@ NAMES = ("n1", "n2")
 _PHASE_SECONDS = 30
 _RECORD_PHASES = 12
 _SCORED_PHASES = 4
+_PEAK_CYCLES = 3
+"""Under a peak, a varied load is scored over this many of its cycles.
+
+One cycle's speed depends on when the load steps between two ticks of the feedback. On H100 servers,
+consecutive cycles gained 2.6, 4.5 and 5.9 points, and then repeated that pattern.
+"""
 _LIMIT_RATIO = 0.6
 """Under the budget without a peak, each GPU gets about this fraction of its maximum power limit."""
 _GAIN = re.compile(
@@ -105,9 +111,9 @@ class ModelRack(BusySite):
                     possible += work
         return 100 * done / possible
 
-    def settled_speed(self):
+    def settled_speed(self, cycles_count=1):
         self.play(_SCORED_PHASES)
-        return self.play(_SCORED_PHASES)
+        return self.play(max(_SCORED_PHASES, cycles_count * len(self.phases)))
 
     def strict_budget_watts(self):
         caps = [self.run(name, "power status --json").document["cap"] for name in NAMES]
@@ -167,7 +173,7 @@ def measure(model, load):
     for ratio in sorted({gain["peak_ratio"] for gain in printed} - {None}):
         peak_watts = round(ratio * budget_watts)
         rack.sign("n1", f"power budget set r01 {budget_watts}W --peak {peak_watts}W")
-        real_points[ratio] = rack.settled_speed() - strict
+        real_points[ratio] = rack.settled_speed(_PEAK_CYCLES) - strict
     rack.sign("n1", f"power budget set r01 {budget_watts}W")
     rack.calibrate()
     real_points[None] = rack.settled_speed() - strict
