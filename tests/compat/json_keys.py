@@ -83,6 +83,15 @@ class Documents:
         }
         return path + query.get(path, "")
 
+    @contextmanager
+    def capped(self):
+        """Make the GPUs demand more than the budget allows."""
+        for name in self._rack.names:
+            self._rack.load(name, 1.0)
+        yield
+        for name in self._rack.names:
+            self._rack.load(name, 0.0)
+
     def paths(self, source):
         return {path for document in self._read(source) for path in key_paths(document)}
 

@@ -41,14 +41,18 @@ def test_released_key_paths_remain(found):
     missing = {source: set(paths) for source, paths in released.items()}
     assert missing
 
-    def all_were_seen():
-        for source in list(missing):
-            missing[source] -= found.paths(source)
-            if not missing[source]:
-                del missing[source]
-        assert not missing
+    def all_were_seen(sources):
+        for source in sources:
+            if missing[source]:
+                missing[source] -= found.paths(source)
+        assert not {source: missing[source] for source in sources if missing[source]}
 
-    eventually(all_were_seen)
+    # An estimate lists alternatives only where it is uncertain, as when caps hide the demand.
+    estimate = "esnode power capacity"
+    missing[estimate] -= found.paths(estimate)
+    eventually(partial(all_were_seen, sorted(missing.keys() - {estimate})))
+    with found.capped():
+        eventually(partial(all_were_seen, [estimate]))
 
 
 @pytest.mark.process
