@@ -224,7 +224,7 @@ def _rack_text(rack: DemoRackState, style: TableStyle) -> str:
 
 def _verdict_text(rack: DemoRackState, style: TableStyle) -> str:
     verdict = rack.verdict
-    now = "-" if verdict.now_watts is None else f"{watts_text(verdict.now_watts)}"
+    now = "-" if verdict.now_watts is None else watts_text(verdict.now_watts)
     over = style.paint(
         f"{verdict.violation_count} over", "critical" if verdict.violation_count else "ok"
     )
@@ -239,7 +239,7 @@ def _conclude(racks: DemoRacks) -> bool:
     is_over = False
     for rack, verdict in racks.conclude().items():
         allowed = racks.allowed_watts(rack)
-        worst = "-" if verdict.worst_watts is None else f"{watts_text(verdict.worst_watts)}"
+        worst = "-" if verdict.worst_watts is None else watts_text(verdict.worst_watts)
         _report(
             f"{budget_name(rack)}: power limits peaked at {worst} of {watts_text(allowed)} "
             f"(budget less margin); {verdict.violation_count} of {verdict.instants:,} checks were "

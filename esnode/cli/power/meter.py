@@ -137,7 +137,7 @@ async def _read_after_discovery(device: NetworkMeter) -> None:
 
 def _render(spec: MeterSpec, status: MeterStatus) -> str:
     """Render a meter's state, and one line for each value that it has read."""
-    result = "" if status.watts is None else f"{watts_text(status.watts)}"
+    result = "" if status.watts is None else watts_text(status.watts)
     # The meter's reason is left out if it only repeats that of one of its points.
     is_shown_below = status.reason in (f"{point.name}: {point.reason}" for point in status.points)
     reason = "" if is_shown_below else status.reason

@@ -293,7 +293,7 @@ def _pending_cap_watts(row: NodeRow) -> float:
 def _shadow_text(cap_min_watts: float | None, cap_max_watts: float | None) -> str:
     if not cap_min_watts or not cap_max_watts:
         return _SHADOW
-    caps = f"{watts_text(cap_max_watts)}"
+    caps = watts_text(cap_max_watts)
     if cap_min_watts < cap_max_watts:
         caps = f"{cap_min_watts:,.0f} to {caps}"
     return f"{_SHADOW}; predicted node caps are {caps}"

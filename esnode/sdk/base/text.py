@@ -14,7 +14,7 @@ def reserved_floor_hint(domain_id: str, slot: str, floor_watts: int) -> str:
 
 def budget_text(watts: int, peak_watts: int | None) -> str:
     """Describe a budget and its peak."""
-    return f"{watts_text(watts)}" + (
+    return watts_text(watts) + (
         "" if peak_watts is None else f" with a peak of {watts_text(peak_watts)}"
     )
 

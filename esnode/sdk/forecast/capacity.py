@@ -443,7 +443,7 @@ def status_setting(domain: DomainStatus) -> Setting:
 
 
 def _part_note(rack: str, setting: Setting, domain: str, part: Setting) -> str:
-    bound = f"{watts_text(setting.budget_watts)}"
+    bound = watts_text(setting.budget_watts)
     part_watts = part.budget_watts
     if setting.peak_watts and part.budget_watts == setting.budget_watts:  # only the peak is lower
         bound = f"{watts_text(setting.peak_watts)} peak"

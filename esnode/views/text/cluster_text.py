@@ -108,7 +108,7 @@ def long_watts(value: object, units: Units = Units.AUTO) -> str:
     if (value := figure(value)) is None:
         return UNKNOWN
     if units is Units.WATTS or (units is Units.AUTO and abs(value) < 1000):
-        return f"{watts_text(value)}"
+        return watts_text(value)
     if units is Units.KILOWATTS:
         return f"{value / 1000:,.2f} kW"
     figures = _three_figures(value)

@@ -108,7 +108,7 @@ def _chart(loads: Sequence[LoadEffect]) -> str:
 def _cells(effect: Effect) -> tuple[str, str]:
     if effect.slowdown_ratio is None:
         return "unknown", UNKNOWN
-    return f"{watts_text(effect.gpu_watts)}", f"{effect.slowdown_ratio:.0%}"
+    return watts_text(effect.gpu_watts), f"{effect.slowdown_ratio:.0%}"
 
 
 def _slowdown_cell(effect: LoadEffect) -> str:
