@@ -22,6 +22,7 @@ from esnode.base.state_file import StateFile
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
+from esnode.control.polling import wait_for
 from esnode.federation.peers import PeerAccess
 from esnode.jobs.cluster.service import why_closed
 from esnode.jobs.manager import WorkloadManager
@@ -42,6 +43,8 @@ PAUSED = "control is paused; run `esnode control resume`"
 LEASE_SECONDS = 10.0
 """A run ends if its client has not renewed it for this long."""
 POLL_SECONDS = 0.25
+FIRST_READINGS_SECONDS = 3.0
+"""How long a request waits for the GPUs' first readings. The client gives up after 5 s."""
 BUSY_RATIO = 0.1
 """A GPU above this utilization is in use, and blocks the start of a calibration."""
 
@@ -113,6 +116,10 @@ class Calibrator:
         snapshot = self._work.snapshot
         meter = snapshot and (snapshot.power.lagging or snapshot.power.node)
         return bool(meter and not meter.is_estimated)
+
+    async def wait_for_gpus(self) -> None:
+        """Wait briefly for the first readings, because a calibration often follows a restart."""
+        await wait_for(self._has_read_gpus, FIRST_READINGS_SECONDS)
 
     def check(self) -> CapWriter:
         """Return the cap writer if a calibration can start; otherwise raise `CalibrationError`."""
@@ -292,9 +299,14 @@ class Calibrator:
         for source in sorted(power.hardware.devices.claim_sources - {ClaimSource.CALIBRATION}):
             yield f"a {source.text} power limit is in force; see `esnode power status --gpus`"
 
+    def _has_read_gpus(self) -> bool:
+        """Whether the first read of every GPU has ended, with a reading or with an error."""
+        gpus = self._work.snapshot.gpus if self._work.snapshot else ()
+        return bool(gpus) and all(gpu.is_up is not None for gpu in gpus)
+
     def _busy_gpus(self) -> Iterator[str]:
         snapshot = self._work.snapshot
-        if snapshot is None or not snapshot.gpus:
+        if snapshot is None or not self._has_read_gpus():
             yield "the agent has not read its GPUs yet; retry"
             return
         for gpu in snapshot.gpus:

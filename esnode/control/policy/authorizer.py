@@ -8,9 +8,6 @@ Terms:
 
 import zlib
 from collections import Counter
-from collections.abc import Callable
-
-import trio
 
 from esnode.control.guardrails.types import (
     POLICY,
@@ -25,7 +22,6 @@ from esnode.control.policy.dependencies import PolicyDependencies
 from esnode.control.policy.facts import GpuFacts
 from esnode.control.policy.model import Rule
 
-POLL_SECONDS = 0.5
 READ_BACK_SECONDS = 15.0
 """How long an action waits for its effect to show before it counts as failed."""
 DRY_RUN = 'dry run; set enforcement_mode = "enforce" to act'
@@ -39,14 +35,6 @@ def fingerprint(rule: Rule) -> str:
     """Identify a rule's content, so that an edited rule does not inherit a cooldown."""
     content = f"{rule.condition_text} {rule.severity} {rule.action!r}"
     return f"{rule.id}@{zlib.crc32(content.encode()):08x}"
-
-
-async def wait_for(is_done: Callable[[], bool], seconds: float) -> bool:
-    """Poll until a condition holds or the time is up; return whether it holds."""
-    with trio.move_on_after(seconds):
-        while not is_done():  # noqa: ASYNC110 - devices and foreign processes signal no event
-            await trio.sleep(POLL_SECONDS)
-    return is_done()
 
 
 class PolicyAuthorizer:

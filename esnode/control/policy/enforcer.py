@@ -18,7 +18,6 @@ from esnode.control.policy.authorizer import (
     NotDone,
     PolicyAuthorizer,
     fingerprint,
-    wait_for,
 )
 from esnode.control.policy.bindings import Binding, BindingTable, Effect, Key
 from esnode.control.policy.dependencies import PolicyDependencies
@@ -34,6 +33,7 @@ from esnode.control.policy.model import (
     ThrottlePower,
 )
 from esnode.control.policy.trigger import RuleState
+from esnode.control.polling import wait_for
 
 log = structlog.get_logger("esnode.policy")
 

@@ -11,7 +11,7 @@ from cluster.identity.operator_records import SignedRecord
 from cluster.node.lifecycle import has_left, is_node
 from esnode.base.state_file import StateFile
 from esnode.control.guardrails.types import POLICY, Mode
-from esnode.control.policy.authorizer import PolicyAuthorizer, wait_for
+from esnode.control.policy.authorizer import PolicyAuthorizer
 from esnode.control.policy.dependencies import PolicyDependencies
 from esnode.control.policy.efficiency import EfficiencyReport
 from esnode.control.policy.enforcer import Enforcer
@@ -19,6 +19,7 @@ from esnode.control.policy.facts import GpuFacts, gather_facts
 from esnode.control.policy.limits import PolicyLimits
 from esnode.control.policy.optimizer import PowerOptimizer
 from esnode.control.policy.store import ProfileStore, Revision
+from esnode.control.polling import wait_for
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.jobs.inventory.workloads import Workload
 from esnode.jobs.placement.rules.curves import MeasuredCurve

@@ -15,10 +15,11 @@ import trio
 from cluster.migration.causes import Cause
 from cluster.migration.policy import EvictionRequest
 from esnode.base.clock import boottime_seconds
-from esnode.control.policy.authorizer import READ_BACK_SECONDS, NotDone, PolicyAuthorizer, wait_for
+from esnode.control.policy.authorizer import READ_BACK_SECONDS, NotDone, PolicyAuthorizer
 from esnode.control.policy.dependencies import PolicyDependencies
 from esnode.control.policy.facts import GpuFacts
 from esnode.control.policy.model import KillProcess, Rule
+from esnode.control.polling import wait_for
 from esnode.jobs.cluster.evacuation.evictions import EvictionRefused, MigrationBackend
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.inventory.workloads import SCHEDULED_KINDS, Workload

@@ -8,8 +8,9 @@ from cluster.base.structs import dataclass
 from esnode.base.state_file import StateFile
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.guardrails.types import POLICY
-from esnode.control.policy.authorizer import READ_BACK_SECONDS, wait_for
+from esnode.control.policy.authorizer import READ_BACK_SECONDS
 from esnode.control.policy.dependencies import PolicyDependencies
+from esnode.control.polling import wait_for
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter.messages import ClockLimitResult
 from esnode.power.plan.arbiter import ClaimSource

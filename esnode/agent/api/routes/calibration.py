@@ -56,6 +56,7 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         from esnode.power.calibration.analysis import lowest_limits
         from esnode.power.calibration.experiment import STEPS
 
+        await calibrator.wait_for_gpus()
         devices = calibrator.check().devices
         document: CalibrationPlan = {
             "schema": CALIBRATION_PLAN.schema,

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from esnode.agent.reboots import STEADY_SECONDS, RebootMonitor
-from esnode.control.policy.authorizer import wait_for
+from esnode.control.polling import wait_for
 
 
 class Node:

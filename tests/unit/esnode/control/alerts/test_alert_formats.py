@@ -14,7 +14,7 @@ from esnode.base.clock import unix_seconds
 from esnode.control.alerts.delivery import Notification, Receiver
 from esnode.control.alerts.formats import format_of
 from esnode.control.alerts.post import RETRY_AFTER_SECONDS_MAX, retry_after_seconds
-from esnode.control.policy.authorizer import wait_for
+from esnode.control.polling import wait_for
 from tests.support.fakes.chat_services import PATHS, chat_services
 
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from esnode.control.alerts.delivery import QUEUE_MAX, Notification, Receiver
-from esnode.control.policy.authorizer import wait_for
+from esnode.control.polling import wait_for
 
 ALERT = Notification(
     labels={"severity": "info"}, summary="<!here>", description="", started_unix_seconds=1
