@@ -177,6 +177,8 @@ class NetworkMeter:
                 return MeterError(error.state, str(error))  # the traceback keeps sockets open
             case ImportError():
                 message = f"the {protocol} library is missing; run pip install 'esnode[meters]'"
+                if protocol == "snmp":
+                    message += " with Python 3.14 on Linux, or use a system package"
                 return MeterError(MeterState.MISCONFIGURED, message)
             case TimeoutError():
                 message = f"no complete response within {self.spec.timeout_seconds:g} s"
