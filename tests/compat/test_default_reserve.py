@@ -7,11 +7,14 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.compat.release import LAST_RELEASE, install
+from tests.compat.release import install
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agent.agents import eventually, run_esnode, running_agent
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+RELEASE = "0.11.0"
+"""The last release with the smaller default reserve. Its budgets keep their floors."""
 
 
 class Machine:
@@ -58,8 +61,8 @@ class Machine:
         return power["cap"]["in_force_watts"], power["cap"]["lowest_watts"]
 
     def upgrade_under(self, budget, tmp_path_factory):
-        """Return the caps under the last release."""
-        self.start(**install(tmp_path_factory.mktemp("release"), LAST_RELEASE).environment)
+        """Set a budget with `RELEASE`, upgrade, and return the caps from before the upgrade."""
+        self.start(**install(tmp_path_factory.mktemp("release"), RELEASE).environment)
         self.run("cluster init lab --name n1")
         eventually(lambda: self.run(f"power budget set r01 {budget} --yes"))
         caps = self.caps()
