@@ -1,6 +1,7 @@
 """The SNMP client against net-snmp's agent."""
 
 import json
+import sys
 
 import pytest
 
@@ -136,6 +137,16 @@ def test_wrong_credentials_name_the_key(pdu):
     ):
         status = poll_once(wrong)
         assert (status.watts, key in status.reason) == (None, True), status
+
+
+def test_a_missing_library_names_the_python_that_has_it(pdu, monkeypatch):
+    monkeypatch.delitem(sys.modules, "esnode.drivers.meters.snmp", raising=False)
+    monkeypatch.setitem(sys.modules, "gufo", None)
+
+    status = poll_once(v2(pdu))
+
+    assert status.state == "misconfigured"
+    assert "'esnode[meters]' with Python 3.14 on Linux" in status.reason
 
 
 def test_a_value_expires_after_the_device_dies_and_returns_with_it(tmp_path):
