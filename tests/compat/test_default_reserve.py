@@ -7,13 +7,13 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.compat.release import install
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agent.agents import eventually, run_esnode, running_agent
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-RELEASE = "0.11.0"
+SMALL_RESERVE_RELEASE = "0.11.0"
 """The last release with the smaller default reserve. Its budgets keep their floors."""
 
 
@@ -60,9 +60,9 @@ class Machine:
         power = self.agent.get("/v1/power").json()
         return power["cap"]["in_force_watts"], power["cap"]["lowest_watts"]
 
-    def upgrade_under(self, budget, tmp_path_factory):
-        """Set a budget with `RELEASE`, upgrade, and return the caps from before the upgrade."""
-        self.start(**install(tmp_path_factory.mktemp("release"), RELEASE).environment)
+    def upgrade_under(self, budget, version, tmp_path_factory):
+        """Set a budget with a release, upgrade, and return the caps from before the upgrade."""
+        self.start(**install(tmp_path_factory.mktemp("release"), version).environment)
         self.run("cluster init lab --name n1")
         eventually(lambda: self.run(f"power budget set r01 {budget} --yes"))
         caps = self.caps()
@@ -79,10 +79,11 @@ class Machine:
     ],
     ids=["server_with_cpu_limits", "workstation"],
 )
-def test_healthy_machine_keeps_its_caps(tmp_path, tmp_path_factory, machine):
+@pytest.mark.parametrize("version", [SMALL_RESERVE_RELEASE, LAST_RELEASE])
+def test_healthy_machine_keeps_its_caps(tmp_path, tmp_path_factory, machine, version):
     with ExitStack() as stack:
         machine = Machine(tmp_path, stack, **machine)
-        caps = machine.upgrade_under("1.9kW", tmp_path_factory)
+        caps = machine.upgrade_under("1.9kW", version, tmp_path_factory)
 
         assert machine.caps() == caps
         eventually(lambda: machine.run("power status"))
@@ -95,7 +96,7 @@ def test_server_without_cpu_limits_keeps_working_until_its_floor_is_raised(
         machine = Machine(
             tmp_path, stack, gpu_name="NVIDIA H100 80GB HBM3", sockets=2, has_cpu_limits=False
         )
-        caps = machine.upgrade_under("2.4kW", tmp_path_factory)
+        caps = machine.upgrade_under("2.4kW", SMALL_RESERVE_RELEASE, tmp_path_factory)
 
         assert machine.caps() == caps
         assert "cpus_uncapped" in json.dumps(machine.run("power status --json", code=1))
