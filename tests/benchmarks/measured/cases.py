@@ -98,5 +98,6 @@ def replay(case: Case, set_up: str, cache: Path | None = None) -> list[list[int]
         rest_watts=calibrated_rest_watts() if set_up == "calibrated" else None,
     ).play()
     if file:
+        file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(json.dumps(limits))
     return limits
