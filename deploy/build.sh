@@ -209,7 +209,8 @@ build_macos() {
 build_windows() {
     start_bundle windows-x86_64 win-64
     cp -r "$conda"/{DLLs,python.exe,python3*.dll,vcruntime140*.dll} "$python/"
-    rm -f "$python"/DLLs/{_test*,_ctypes_test*,_tkinter*}
+    # `instrumented` holds the profiling build's copies of the modules. One of them names the build directory.
+    rm -rf "$python"/DLLs/{_test*,_ctypes_test*,_tkinter*,instrumented}
     add_standard_library "$conda/Lib" "$python/Lib"
     # Windows 10 and later have the C runtime.
     rm -f "$conda"/Library/bin/{api-ms-*,ucrtbase.dll}
