@@ -12,7 +12,7 @@ from esnode.jobs.supervisor.attempt import Phase
 
 STATE_SCHEMA = "esnode.job_state/1"
 STATE_FILE = "state.json"
-_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC
+_FLAGS = os.O_WRONLY | os.O_CREAT
 _EXIT_FILE = ".state.exit"
 """Allocated before the job starts, so that its exit can be written on a full disk."""
 _EXIT_FILE_BYTES = 4096
