@@ -3,6 +3,7 @@
 import os
 import re
 import shlex
+import sys
 
 import pytest
 
@@ -95,7 +96,8 @@ def test_one_machine_stays_capped_after_a_reboot(host, tmp_path):
     run("nsenter", "-t", host.pid, "-m", "mount", "--bind", disk, state)
     download(host, "apt-get install -qy --no-install-recommends pipx")
 
-    download(host, as_user(install))
+    # Debian's pipx uses an older Python by default, for which the page gives this option.
+    download(host, as_user(f"{install.rstrip()} --python {os.path.realpath(sys.executable)}"))
     host.run(as_user(service))
     host.wait_for("esnode gpus | grep 4090")
     host.run(as_user(budget.replace("1400W", "1400W --yes")))
