@@ -515,6 +515,10 @@ class FoundJob(JobRecord):
     node_name: str
 
 
+REMOVED_NODE = "removed"
+"""The `trouble` of a `QueriedNode` that is no longer a member."""
+
+
 class QueriedNode(TypedDict):
     """A node whose records an answer lacks."""
 

@@ -18,7 +18,14 @@ from esnode.client import AgentRefused, AgentUnreachable
 from esnode.client.routes import fetch
 from esnode.jobs.model.job_query import WORDS_CHARACTERS_MAX, JobQuery
 from esnode.jobs.model.name_patterns import has_mistyped_range
-from esnode.model.documents.jobs import AnyJob, ClusterJob, FoundJob, FoundJobs, QueriedNode
+from esnode.model.documents.jobs import (
+    REMOVED_NODE,
+    AnyJob,
+    ClusterJob,
+    FoundJob,
+    FoundJobs,
+    QueriedNode,
+)
 from esnode.model.job_states import SENT_PHASES, JobState, Phase
 from esnode.model.routes.jobs import FIND_JOBS, NODE_JOBS
 from esnode.sdk.base.errors import InvalidRequest
@@ -173,7 +180,12 @@ def located_jobs(
 ) -> list[LocatedJob]:
     """Group the records by job. `with_held` lets a backup stand in for a silent node's record."""
     rows: list[FoundJob | ClusterJob] = [*found["jobs"], *(found["held"] if with_held else ())]
-    silent_ids = {node["name"]: node["node"] or "" for node in found["silent_nodes"]}
+    # A removed node will never answer, so the sender's record of a job stays the last one.
+    silent_ids = {
+        node["name"]: node["node"] or ""
+        for node in found["silent_nodes"]
+        if node["trouble"] != REMOVED_NODE
+    }
 
     def node_of(row: AnyJob, node_id: str, name: str, *, is_unreachable: bool = False) -> JobNode:
         endpoint = session.endpoint_for(via=found["node"] or "", to=node_id)

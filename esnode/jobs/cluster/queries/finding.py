@@ -23,7 +23,7 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.job_query import JobQuery
 from esnode.jobs.model.name_patterns import is_pattern
-from esnode.model.documents.jobs import FoundJobs, JobRecord, QueriedNode
+from esnode.model.documents.jobs import REMOVED_NODE, FoundJobs, JobRecord, QueriedNode
 from esnode.model.routes.jobs import FIND_JOBS
 
 FIND = Call("job-find/1", as_json(JobQuery), as_json(list[JobRecord]))
@@ -135,8 +135,8 @@ class JobFinder:
         silent = {node["node"] for node in found["silent_nodes"]}
         for node_id in dict.fromkeys(job["node"] for job in found["held"]):
             if node_id not in silent:  # it was removed
-                node = troubled[node_id]
-                removed: QueriedNode = {"node": node_id, "name": node["name"], "trouble": "removed"}
+                name = troubled[node_id]["name"]
+                removed: QueriedNode = {"node": node_id, "name": name, "trouble": REMOVED_NODE}
                 found["silent_nodes"].append(removed)
 
         first_failures = list(found["silent_nodes"])
