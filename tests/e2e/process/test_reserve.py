@@ -54,7 +54,7 @@ def agent_on_a_small_disk(folder):
     disk = folder / "disk"
     disk.mkdir()
     mounts = private_mounts(f"mount -t tmpfs -o size=32m,nr_inodes=1500,mode=711 none '{disk}'")
-    flags = ("--hardware=simulated:h100x1",)
+    flags = ("--hardware=simulated:h100x1", "--cluster-bind=127.0.0.1:0")
     with running_agent(folder, *flags, state_dir=disk, within=mounts) as agent:
         agent.state_dir = folder / "state"
         agent.state_dir.symlink_to(f"/proc/{agent.pid}/root{disk}")
