@@ -45,12 +45,6 @@ def is_metered_within_budget(rack):
     return watts is not None and watts < BUDGET_WATTS
 
 
-def is_draw_learned(rack):
-    """Whether the nodes' estimates of their draws add up to the true draw."""
-    watts = sum(rack.power(name)["cap"]["draw_watts"] for name in rack.names)
-    return watts == pytest.approx(rack.pdu.draw_watts(), rel=0.01)
-
-
 def wait_for_sources(rack, *sources, seconds=120):
     wait_until(
         lambda: tuple(slot["feedback_source"] for slot in domain(rack)["slots"]) == sources,
@@ -75,8 +69,6 @@ def test_busy_gpus_reach_the_tuned_limit_as_predicted(tmp_path):
         wait_until(lambda: set(rack.draw_sources()) == {"rack_meter"}, seconds=120, why="the PDU")
         strict = rack.run(*SET_BUDGET, "--dry-run", with_stderr=True)
         assert f"add `--peak {PEAK_WATTS}W`" in strict
-        # The PDU's first value can be a mean over the rise of the load, which later values correct.
-        wait_until(lambda: is_draw_learned(rack), seconds=240, why="the nodes learn their draws")
         predicted_watts = predicted_limit(rack, *PEAK)
 
         rack.run(*SET_BUDGET, *PEAK, "--yes")

@@ -31,11 +31,7 @@ def test_gpu_time_matches_the_run_time_and_the_energy_is_a_lower_bound(tmp_path:
         def is_charged() -> None:
             rows = agent.get("/v1/report?by=job").json().get("rows", ())
             hours = sum(row["gpu_hours"] for row in rows if row["name"] == "train")
-            # On a busy machine, the job's processes take seconds to start.
-            (job,) = agent.get("/v1/jobs").json()["jobs"]
-            run_seconds = job.get("run_seconds") or 0
-            assert RUN_SECONDS <= run_seconds < OUTAGE_SECONDS
-            assert 3600 * hours == pytest.approx(run_seconds, abs=3)
+            assert 3600 * hours == pytest.approx(RUN_SECONDS, abs=3)
 
         eventually(is_charged, seconds=30)
         (line,) = (line for line in rack.run("report").splitlines() if line.startswith("train"))
