@@ -10,6 +10,8 @@ import shutil
 from pathlib import Path
 
 from cluster.base.ids import NodeId
+from esnode.model.routes.jobs import FIND_JOBS
+from simulations.life import http
 from simulations.life.draws import wall_watts
 from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import Row
@@ -157,7 +159,9 @@ def job_sent_to_its_only_node(row):
     job = listed_job(row, "pinned")
     assert f"esnode job cancel {job['id']}, then submit it to another node" in job["why"]
     assert "cluster recover" not in job["why"]
-    assert "pinned" in row.run("n3", "jobs").output
+    listing = words(row.run("n3", "jobs"))
+    assert "pinned" in listing
+    assert "cluster recover" not in listing
     assert "state unreachable last node n4" in words(row.run("n1", "job show pinned"))
     for command in ("show", "explain"):
         output = words(row.run("n1", f"job {command} pinned"))
@@ -172,6 +176,60 @@ def job_sent_to_its_only_node(row):
     assert "was then cancelled" in words(row.run("n1", "job explain pinned"))
     record = json.loads(row.run("n1", "job show pinned --json").output)
     assert (record["phase"], record["state"], record["is_cancelled"]) == ("ended", "stopped", True)
+
+
+def commands_after_a_removal(row):
+    """A removed node affects only the commands that select one of its unreachable jobs."""
+    operator = row.life.servers["n1"]
+
+    def exit_code(command):
+        return row.life.sign(operator, command).exit_code
+
+    row.run("n1", "job submit --name pinned --node n4 --gpus 1 -- true")
+    row.run("n1", "job submit --name local --node n1 -- true")
+    row.wait(10)
+    row.run("n1", "job stop local")
+    row.life.servers.pop("n4").power_off()
+    row.wait(15)
+    row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    row.wait(3)
+    for command in ("job show", "job logs", "job explain", "why"):
+        assert exit_code(f"{command} pinned") == 0, command
+    assert exit_code("job show unknown") == 1
+    assert exit_code("job resume l* --restart --dry-run") == 0
+    assert exit_code("job resume * --restart --dry-run") == 3
+    assert exit_code("job wait pinned") == 3
+
+    assert exit_code("job cancel pinned") == 0
+    row.wait(3)
+    assert exit_code("job show pinned") == 0
+    assert exit_code("job resume * --restart --dry-run") == 0
+    wait = row.run("n1", "job wait pinned")
+    assert (wait.exit_code, "no answer" in wait.output) == (1, False)
+
+
+def commands_after_a_removal_without_the_job_query(row):
+    """An agent of 0.12.0 has no job query, so the commands read its job list instead."""
+    http.remove_route(row.life.servers["n1"].agent._endpoints._control_app, FIND_JOBS.path)
+    commands_after_a_removal(row)
+
+
+def recovery_after_a_revocation(row):
+    """`cluster recover` still recovers the jobs of a node that is already removed."""
+    row.run("n1", "job submit --name train --node n[3-4] --gpus 1 -- true")
+    row.wait(10)
+    node = listed_job(row, "train")["node_name"]
+    row.life.servers.pop(node).power_off()
+    row.wait(15)
+    row.sign("n1", f"cluster revoke {node}")
+    row.wait(3)
+    recovery = f"cluster recover {node} --powered-off"
+    for command in ("jobs", "job show train"):
+        assert recovery in words(row.run("n1", command))
+
+    row.sign("n1", recovery)
+
+    row.until(lambda: listed_job(row, "train")["node_name"] != node)
 
 
 def job_that_waits_for_a_failed_node(row):

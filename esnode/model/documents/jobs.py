@@ -515,8 +515,11 @@ class FoundJob(JobRecord):
     node_name: str
 
 
-REMOVED_NODE = "removed"
-"""The `trouble` of a `QueriedNode` that is no longer a member."""
+REMOVED_NODE = "the node is down or was removed"
+"""The `trouble` of a node that is no longer a member, in a job list and in a job query.
+
+Clients compare this string, and agents of 0.12.0 send it, so it must not change.
+"""
 
 
 class QueriedNode(TypedDict):

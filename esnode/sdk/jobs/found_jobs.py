@@ -117,6 +117,13 @@ def find_jobs(
     if is_own:
         query = msgspec.structs.replace(query, users=found["caller"])
     _read_older_nodes(endpoint, query, found, timeout_seconds)
+    # A removed node matters only until its selected jobs are recovered or cancelled.
+    with_held_jobs = {job["node"] for job in found["held"] if job["state"] == JobState.HELD}
+    found["silent_nodes"] = [
+        node
+        for node in found["silent_nodes"]
+        if node["trouble"] != REMOVED_NODE or node["node"] in with_held_jobs
+    ]
     return found
 
 

@@ -37,6 +37,7 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.placement.learned_curves import LearnedCurves
 from esnode.jobs.placement.running_curve import running_curve
+from esnode.model.documents.jobs import REMOVED_NODE
 from esnode.model.job_states import LIVE_PHASES, JobState, Phase
 from esnode.model.readings.clock_causes import (
     GPU_FAULT,
@@ -55,7 +56,6 @@ CACHE_SECONDS = 1.0
 """Minimum cache lifetime."""
 _FAILED_SECONDS = 0.5
 """Timeout for the nodes that were declared failed."""
-_REMOVED = "the node is down or was removed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -316,14 +316,14 @@ class JobLister:
             if rack and node_id not in jobs_by_node:  # a removed node belongs to no rack
                 continue
             removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_live=False)
-            node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=_REMOVED)
-            if held.has_spec or is_all or node.error != _REMOVED:
+            node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=REMOVED_NODE)
+            if held.has_spec or is_all or node.error != REMOVED_NODE:
                 row = (
                     _cancelled_job(held)
                     if held.is_cancelled
                     else held_job(
                         held,
-                        is_removed=node.error == _REMOVED,
+                        is_removed=node.error == REMOVED_NODE,
                         is_slow=node.is_slow,
                         was_running=held.backup.job in self._seen_running.get(node_id, ()),
                     )
@@ -338,7 +338,7 @@ class JobLister:
             nodes=tuple(
                 node
                 for node_id, node in jobs_by_node.items()
-                if node_id in with_jobs or not (node.node.is_replaced or node.error == _REMOVED)
+                if node_id in with_jobs or not (node.node.is_replaced or node.error == REMOVED_NODE)
             ),
             is_discovering=is_discovering,
         )

@@ -10,7 +10,13 @@ from collections.abc import Iterator, Sequence
 
 from cluster.base.structs import replace
 from esnode.base.text import duration
-from esnode.model.documents.jobs import AnyJob, JobListSource, JobSummary, ListedJobRow
+from esnode.model.documents.jobs import (
+    REMOVED_NODE,
+    AnyJob,
+    JobListSource,
+    JobSummary,
+    ListedJobRow,
+)
 from esnode.model.hidden_names import HIDDEN
 from esnode.model.job_states import LIVE_JOB_STATES, UNSUCCESSFUL_JOB_STATES, JobState, Phase
 from esnode.views.text.cluster_text import Units
@@ -153,7 +159,13 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
             name += f" ({(node['node'] or '')[:SHORT]})"
         if node.get("held_count"):
             yield f"jobs of {name} are listed from their backups: {node['trouble']}"
-            yield stuck_jobs_text(node["name"], is_slow=node.get("is_slow", False))
+            if node["trouble"] == REMOVED_NODE:
+                yield (
+                    f"jobs that are unreachable on {name} must be recovered or cancelled; "
+                    "`esnode job show JOB` gives the command"
+                )
+            else:
+                yield stuck_jobs_text(node["name"], is_slow=node.get("is_slow", False))
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
         elif more := node["more_count"]:
