@@ -68,6 +68,8 @@ class Process:
     exit_signal: int | None = None
     ended_seconds: float = inf
     ended_monotonic_seconds: float | None = None
+    ended_unix_seconds: float | None = None
+    """Set only by scenarios that need it. Without it, a job ends when its agent sees the exit."""
     is_about_to_finish: bool = False
     """It finishes its work just before the agent's signal arrives."""
     has_finished: bool = False
@@ -309,6 +311,7 @@ class HardwareAccess:
             end=end,
             checkpoint=outcome if end and process.saved_text else None,
             run_seconds=process.recorded_seconds(self._hardware.now()),
+            exited_unix_seconds=process.ended_unix_seconds,
             exited_monotonic_seconds=process.ended_monotonic_seconds,
         )
 

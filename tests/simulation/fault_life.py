@@ -10,6 +10,7 @@ import shutil
 from pathlib import Path
 
 from cluster.base.ids import NodeId
+from esnode.base.clock import unix_seconds
 from esnode.model.routes.jobs import FIND_JOBS
 from simulations.life import http
 from simulations.life.draws import wall_watts
@@ -230,6 +231,29 @@ def recovery_after_a_revocation(row):
     row.sign("n1", recovery)
 
     row.until(lambda: listed_job(row, "train")["node_name"] != node)
+
+
+def job_that_ends_while_its_agent_is_down(row):
+    """The job is charged for the time that it ran, and its energy is shown as a lower bound."""
+    server = row.life.servers["n1"]
+    row.run("n1", "job submit --name train --node n1 --gpus 1 -- true")
+    row.until(lambda: bool(server.hardware.running))
+    (process,) = server.hardware.running
+    row.wait(8)
+    server.kill()
+    row.wait(process.started_seconds + 20 - row.life.loop.now())
+    server.hardware.finish(process)
+    process.ended_unix_seconds = unix_seconds()
+    row.wait(21)  # the outage must exceed 30 s to count as a gap in the readings
+    row.life.start(server)
+    row.wait(10)
+
+    rows = row.run("n1", "report --by job --json").document["rows"]
+    seconds = 3600 * sum(usage["gpu_hours"] for usage in rows if usage["name"] == "train")
+    assert abs(seconds - 20) <= 1, seconds
+    report = row.run("n1", "report").output
+    (line,) = (line for line in report.splitlines() if line.startswith("train"))
+    assert ">=" in line
 
 
 def job_that_waits_for_a_failed_node(row):

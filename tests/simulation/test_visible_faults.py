@@ -22,6 +22,7 @@ from tests.support.harness.agent.forked_commands import run_life
         "commands_after_a_removal",
         "commands_after_a_removal_without_the_job_query",
         "recovery_after_a_revocation",
+        "job_that_ends_while_its_agent_is_down",
         "recovered_jobs",
         "stopped_job_of_a_removed_node",
         "stopped_jobs_of_a_dead_node",
