@@ -75,6 +75,7 @@ from cluster.power.rebalancing import (
     holdings,
 )
 from cluster.power.recent_caps import RecentCaps, ReportedCap
+from cluster.power.regulator import RESPONSE_SECONDS
 from cluster.power.rows import PRIORITY_WEIGHTS, STAMP_BITS, AccountReport, PowerDemand
 from cluster.power.units import Epoch, PowerDomainId, watts_of
 
@@ -486,12 +487,15 @@ class PowerDomain:
             above_budget_watts = limit_watts - mean_watts
             draw = replace(draw, assumed_watts=draw.assumed_watts + above_budget_watts)
 
+        lag_seconds = self._settle_seconds + METER_LAG_SECONDS
+        if self.is_regulated:  # a step of feedback completes each cut
+            lag_seconds += RESPONSE_SECONDS
         effects = self.emergency.handle_metered_draw(
             draw,
             limit_watts,
             now,
             budget_watts=self.config.version.watts,
-            lag_seconds=self._settle_seconds + METER_LAG_SECONDS,
+            lag_seconds=lag_seconds,
             currents=currents,
             is_only_member=bool(currents) and len(self._witnesses(now)) == 1,
         )

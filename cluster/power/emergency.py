@@ -148,7 +148,8 @@ class EmergencyThrottle:
         self._rng = rng
         self._reports: dict[NodeId, _Report] = {}
         self._cut_parts = 0
-        self._raised_at: float | None = None
+        self.raised_at = -inf
+        """When the cut last became deeper."""
         self._release_at: float | None = None
         self._last_report_at: float | None = None
         """Time of the latest report from any witness."""
@@ -192,7 +193,7 @@ class EmergencyThrottle:
         excess = watts - MEASURED_RATIO_MAX * budget_total_watts
         if excess <= 0:
             return []
-        if self._raised_at is not None and now - age_seconds < self._raised_at + REPEAT_SECONDS:
+        if now - age_seconds < self.raised_at + REPEAT_SECONDS:
             return []  # the reading may not show the last cut yet, which would cut twice
         reason = f"the {self._noun} draws {watts:.0f} W of {budget_total_watts} W"
         cut_parts = self._deeper_cut(excess, budget_watts)
@@ -230,11 +231,10 @@ class EmergencyThrottle:
         release_step_watts = (cut_parts - self._released_cut()) / MILLION * budget_watts
         highest = max(excesses, key=lambda excess: excess.highest_watts)
         # Only a reading that shows the last cut may deepen it.
-        raised_at = -inf if self._raised_at is None else self._raised_at
         shown = [
             excess
             for excess in excesses
-            if excess.watts > 0 and raised_at <= now - excess.age_seconds - lag_seconds
+            if excess.watts > 0 and self.raised_at <= now - excess.age_seconds - lag_seconds
         ]
         if shown:
             highest = max(shown, key=lambda excess: excess.watts)
@@ -378,7 +378,7 @@ class EmergencyThrottle:
         if corroborated_parts <= self._cut_parts:
             return []
         self._cut_parts = corroborated_parts
-        self._raised_at = now
+        self.raised_at = now
         return [self._changed(reason, None if message.witness == self._own_id else message.witness)]
 
     def _should_honour(

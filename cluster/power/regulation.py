@@ -48,6 +48,8 @@ class Regulation:
         """When the pool last changed this node's permitted draw notably."""
         self._floor_covered_seconds = inf
         """When the allowance last covered the floor, or did not need to."""
+        self._cut_seconds = -inf
+        """The time of the last emergency cut that the regulator has been told of."""
 
     # The allowance
 
@@ -154,6 +156,7 @@ class Regulation:
             return []
         if self.resumed_cap_watts is not None:
             self._take_over_cap(self.resumed_cap_watts, allowance, now)
+        self._follow_emergency(now)
         cap_watts = allowance + self._regulator.slack_watts(allowance, now)
         return [(max(0, cap_watts - self.floor_watts), self._reason()), *self._isolation_claims()]
 
@@ -164,6 +167,17 @@ class Regulation:
             slack_watts = self.floor_watts + resumed_watts - allowance_watts
             self._regulator.resume(max(0, slack_watts), now)
             self._has_first_cap = True
+
+    def _follow_emergency(self, now: float) -> None:
+        """Make a deeper cut lower the draw at once.
+
+        Slack would absorb the cut until feedback had removed it. Meanwhile the meters would still
+        show the excess, which would then be cut a second time.
+        """
+        cut_seconds = max(domain.emergency.raised_at for domain in self.domains)
+        if cut_seconds > self._cut_seconds:
+            self._cut_seconds = cut_seconds
+            self._regulator.limit_slack(now)
 
     def _reason(self) -> str:
         domain = self._lowest_domain

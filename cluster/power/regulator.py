@@ -36,7 +36,7 @@ _REPAY_SECONDS = 15.0
 """The node draws less by its debt, divided by this time."""
 _MEAN_SECONDS = 3.0
 """The time constant of the moving average of the draw."""
-_RESPONSE_SECONDS = 2.5
+RESPONSE_SECONDS = 2.5
 """Time for a new cap to show in the meter."""
 _ROOM_RATIO_MIN = 0.012
 BUSY_ROOM_RATIO_MIN = 0.005
@@ -136,6 +136,11 @@ class MeanRegulator:
         self._lowered_seconds = -inf
         self._rested_seconds = self._read_seconds
 
+    def limit_slack(self, now: float) -> None:
+        """Keep only the slack that a busy node needs to draw its allowance."""
+        self._slack_watts = min(self._slack_watts, self.reserve_watts)
+        self._changed_seconds = self._lowered_seconds = now
+
     def lose_meter(self) -> None:
         """Drop the slack at once."""
         self._read_seconds = -inf
@@ -159,7 +164,7 @@ class MeanRegulator:
         self._record_gap(draw_watts, bound_watts or draw_watts, cap_watts, now)
         error_watts = draw_watts - allowance_watts
         self._record_error(error_watts, allowance_watts, now)
-        if now - self._rested_seconds < _RESPONSE_SECONDS:
+        if now - self._rested_seconds < RESPONSE_SECONDS:
             # Cut at once. Until that shows, a debt would be repaid twice: also by the account.
             self._debt_joules = 0.0
             if error_watts > 0 and self._lowered_seconds < self._rested_seconds:
@@ -178,11 +183,11 @@ class MeanRegulator:
             # At this slack, the draw would be below the allowance by the repayment.
             lower_slack_watts = cap_watts - draw_watts - repay_watts
             is_repaying = error_watts < -repay_watts / 2
-            shows_last_reduction = now - self._lowered_seconds >= _RESPONSE_SECONDS
+            shows_last_reduction = now - self._lowered_seconds >= RESPONSE_SECONDS
             if lower_slack_watts < slack_watts and not is_repaying and shows_last_reduction:
                 self._slack_watts = lower_slack_watts
                 self._changed_seconds = self._lowered_seconds = now
-        elif now - self._changed_seconds >= _RESPONSE_SECONDS:
+        elif now - self._changed_seconds >= RESPONSE_SECONDS:
             # Both the mean and the last reading must show the room.
             room_watts = -max(self._error_watts, error_watts) - repay_watts
             if is_pulsed:
@@ -221,7 +226,7 @@ class MeanRegulator:
             self._cap_fell_seconds = now
         is_unchanged = cap_watts == self._cap_watts
         self._cap_watts = cap_watts
-        if is_unchanged and now - self._cap_fell_seconds >= _RESPONSE_SECONDS:
+        if is_unchanged and now - self._cap_fell_seconds >= RESPONSE_SECONDS:
             self._gaps.append(_Gap(now, cap_watts - draw_watts, cap_watts - bound_watts))
         while self._gaps and now - self._gaps[0].time > _PAUSE_SECONDS:
             self._gaps.popleft()

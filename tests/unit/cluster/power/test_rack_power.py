@@ -182,6 +182,24 @@ def test_feedback_recovers_the_reserve_and_no_more():
     assert 0.99 * BUDGET_WATTS < sum(allowances) <= BUDGET_WATTS
 
 
+@pytest.mark.parametrize("reserve_watts", [0, 60])
+def test_emergency_cut_under_a_peak_lowers_the_draw_at_once(reserve_watts):
+    """Nodes that have left their allowances unused have slack, which must not absorb the cut."""
+    rack = with_peak(reserve_watts)
+    rack.load(280)
+    rack.wait(90)
+    servers = rack.servers.values()
+
+    for server in servers:
+        effects = server.power.handle_summed_draw(DOMAIN_ID, 1.2 * PEAK_WATTS, 0.0, rack.now)
+        rack.perform(server, effects)
+    rack.wait(1)
+
+    allowed_watts = sum(server.power.view(rack.now).allowance_watts for server in servers)
+    assert allowed_watts < 0.9 * rack.draws[-2]
+    assert rack.draws[-1] == pytest.approx(allowed_watts, rel=0.02)
+
+
 def test_caps_return_to_the_budget_when_the_meters_fail():
     rack = with_peak(reserve_watts=60)
     rack.load(MAXIMUM_WATTS)
