@@ -448,8 +448,11 @@ def describe_not_served() -> Iterator[str]:
 def describe_predecessor() -> Iterator[str]:
     """A table of the predecessor's families that are not served."""
     document = tomllib.loads((TOOLS / "predecessor.toml").read_text(encoding="utf-8"))
-    rows = ([f"`{name}`", reason] for name, reason in document["absent"].items())
-    return table(["Name", "Reason"], rows)
+    names_by_reason: dict[str, list[str]] = {}
+    for name, reason in document["absent"].items():
+        names_by_reason.setdefault(reason, []).append(f"`{name}`")
+    rows = ([", ".join(names), reason] for reason, names in names_by_reason.items())
+    return table(["Names", "Reason"], rows)
 
 
 def render_metrics() -> str:
