@@ -98,7 +98,10 @@ class NodeMeterStatus(TypedDict):
     """While the node follows its rack's meter instead: inlet watts for each watt of its GPUs."""
     base_watts: NotRequired[int]
     slope: NotRequired[float]
-    """The agent's fit of the meter: the node draws `base_watts` plus this times its GPUs' draw."""
+    """For previews: the node draws `base_watts` plus this times its GPUs' draw.
+
+    `rack_meter_slope` replaces this slope while the node follows its rack's meter.
+    """
 
 
 class ServingReserveStatus(TypedDict):

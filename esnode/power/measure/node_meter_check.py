@@ -17,10 +17,9 @@ from esnode.model.readings.snapshot import NodePower, PowerState
 from esnode.power.measure.frozen_meter import FreezeDetector
 from esnode.power.measure.meter_verdict import HeldValue, MeterState, MeterVerdict
 from esnode.power.measure.node_estimate.estimator import STEADY_RATIO, DevicesDraw, DrawEstimator
+from esnode.power.measure.node_estimate.timing import LATE_METER_SECONDS
 from esnode.power.measure.supply import Chassis
 
-LATE_METER_SECONDS = 65.0
-"""Most meters show a change of the load within this time, even those that average a minute."""
 _HIGHEST_RATIO = 1.5
 """A reading above this multiple of the highest possible draw is a fault."""
 STUCK_RATIO = 0.1

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from esnode.power.measure.meter_verdict import MeterVerdict
-from esnode.power.measure.node_estimate.estimator import DevicesDraw
+from esnode.power.measure.node_estimate.estimator import DevicesDraw, PreviewDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.power.measure.rack_sample import RackMember, RackSample
 
@@ -50,6 +50,7 @@ class RackShare:
         self.meter = NodeMeterCheck(subject="rack", steady_ratio=_STEADY_RATIO)
         self._distrusted_until_seconds = -inf
         self._fault = ""
+        self._sample: RackSample | None = None
         self.problem = _NO_METER
         """Completes "the rack meter ..."; empty while the meter can be used."""
 
@@ -62,6 +63,7 @@ class RackShare:
         if sample is None or not sample.members:
             self.problem = _NO_METER if sample is None else sample.problem
             return None
+        self._sample = sample
         members = sample.members
         verdict = self._evaluate(sample, now)
         estimate = verdict.draw
@@ -89,10 +91,13 @@ class RackShare:
         error_watts = own_ratio * (estimate.high_watts - estimate.watts)
         return NodeLine(base_watts, base_watts + error_watts, slope)
 
-    @property
-    def preview_slope(self) -> float:
-        """Inlet watts for each watt of the GPUs, as far as the readings have shown it."""
-        return self.meter.estimator.preview_slope
+    def preview(self, gpu_watts: float, now: float) -> PreviewDraw:
+        """Return this node's part of the rack's figures. `update` must have returned a line."""
+        assert self._sample is not None
+        members, own_id = self._sample.members, self._sample.own_id
+        rack = self.meter.estimator.preview(now)
+        base_watts = _own_base_watts(members, own_id, rack.watts, rack.slope)
+        return rack._replace(watts=base_watts + rack.slope * gpu_watts)
 
     def _evaluate(self, sample: RackSample, now: float) -> MeterVerdict:
         """Judge the rack's meter, treating the whole rack as one node with one meter."""

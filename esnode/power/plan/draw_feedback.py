@@ -18,8 +18,9 @@ from esnode.model.documents.power import NodeMeterStatus
 from esnode.model.feedback import RACK_METER, UNCONFIRMED, FeedbackSource, differs_from_reading
 from esnode.model.readings.snapshot import Snapshot
 from esnode.model.totals import sum_if_complete
-from esnode.power.measure.node_estimate.estimator import DevicesDraw
-from esnode.power.measure.node_meter_check import LATE_METER_SECONDS, NodeMeterCheck
+from esnode.power.measure.node_estimate.estimator import DevicesDraw, PreviewDraw
+from esnode.power.measure.node_estimate.timing import LATE_METER_SECONDS
+from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.power.measure.rack_share import NodeLine, RackShare
 from esnode.power.measure.snapshot_loads import NodeDraw, node_draw
 from esnode.power.measure.supply import Chassis
@@ -279,11 +280,29 @@ class NodeDrawTracker:
             "reading_watts": self._reading_watts,
         }
         if self.feedback_source == RACK_METER and self._line:
-            status["rack_meter_slope"] = round(self.rack_share.preview_slope, 3)
+            preview = self.rack_share.preview(self._gpu_watts, now)
+            preview = preview._replace(watts=min(preview.watts, self.bound_watts or inf))
+            status["rack_meter_slope"] = round(preview.slope, 3)
         elif estimator.fit.last is not None and not problem:
-            base_watts, slope = estimator.preview_line(self._gpu_watts, now)
-            status["base_watts"], status["slope"] = round(base_watts), round(slope, 3)
+            preview = estimator.preview(now)
+            status["slope"] = round(preview.slope, 3)
+        else:
+            return status
+        status["base_watts"] = round(self._preview_base_watts(preview, devices))
         return status
+
+    def _preview_base_watts(self, preview: PreviewDraw, devices: PowerDevices) -> float:
+        """Return the base of the line from the GPUs' draw to the node's, for previews."""
+        base_watts = preview.watts - preview.slope * self._gpu_watts
+        if not preview.may_understate or self.bound_watts is None:
+            return base_watts
+        # Until later readings arrive, assume that the node uses its whole reserve at full load.
+        efficiency = devices.chassis.efficiency
+        other_watts = efficiency.load_watts(self.bound_watts) - self._gpu_watts
+        ranges = (part.range for part in devices.parts())
+        busy_watts = sum(limits.maximum_watts for limits in ranges if limits.kind == "gpu")
+        full_load_watts = efficiency.wall_watts(busy_watts + other_watts)
+        return max(base_watts, full_load_watts - preview.slope * busy_watts)
 
 
 def _devices_draw(snapshot: Snapshot, draws: dict[str, float], lost: Container[str]) -> DevicesDraw:

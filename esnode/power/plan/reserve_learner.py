@@ -25,7 +25,7 @@ from esnode.model.readings.power import METER_AGE_SECONDS_MAX
 from esnode.power.measure.chassis import ReserveJump
 from esnode.power.measure.meter_verdict import MeterVerdict
 from esnode.power.measure.node_estimate.estimator import DevicesDraw, LoadEvidence
-from esnode.power.measure.node_meter_check import LATE_METER_SECONDS
+from esnode.power.measure.node_estimate.timing import LATE_METER_SECONDS
 from esnode.power.measure.snapshot_loads import FRESH_SECONDS
 from esnode.power.measure.uncapped_estimate import FALL_SECONDS, MARGIN_RATIO
 from esnode.power.plan.device_limits import PowerDevices

@@ -517,6 +517,9 @@ def meter_line(node: Node) -> MeterLine | None:
     # A node that follows the rack's meter reports a slope. Draw the line through its present draw.
     meter = node.power.get("node_meter")
     if meter and (slope := meter.get("rack_meter_slope")):
+        # The reported draw trusts the meter's first readings, but 0.12.0 reports no base.
+        if "base_watts" in meter:
+            present_watts = meter["base_watts"] + slope * gpu_watts
         # The node never counts more than its devices' draw plus the whole reserve.
         room_watts = node.highest_watts - present_watts
         if (rise_watts := node.highest_gpu_watts - gpu_watts) > 0:

@@ -40,12 +40,19 @@ from esnode.power.measure.node_estimate.present_value import (
     PresentValue,
 )
 from esnode.power.measure.node_estimate.shown_draw import shown_watts
-from esnode.power.measure.node_estimate.timing import LEAD_SECONDS, PERIOD_SECONDS_MAX, MeterTiming
+from esnode.power.measure.node_estimate.timing import (
+    LATE_METER_SECONDS,
+    LEAD_SECONDS,
+    PERIOD_SECONDS_MAX,
+    MeterTiming,
+)
 
 _POINTS_MAX = 150
 """The readings that are retained, to fit again when the noise turns out to be different."""
 _EARLY_POINTS = 12
 """Up to this many first readings are matched again after each new one."""
+_PREVIEW_POINTS_MIN = 3
+"""A preview relies on no fewer readings, because one reading's noise would move it too far."""
 _NOISE_CHANGE_RATIO = 1.5
 """The line is fitted again when the noise has changed by this factor."""
 STEADY_RATIO = 0.05
@@ -113,6 +120,15 @@ class LoadEvidence:
         if self.high_watts is None:
             return None
         return self.high_watts + self.slope * (devices_watts - self.matched_watts)
+
+
+class PreviewDraw(NamedTuple):
+    """The present draw at the inlet, and its rise for each watt of the devices."""
+
+    watts: float
+    slope: float
+    may_understate: bool = False
+    """The readings so far may describe an earlier, lower load."""
 
 
 class _Reading(NamedTuple):
@@ -198,27 +214,38 @@ class DrawEstimator:
         while self._pending and (self.fit.last is None or self._pending[0].at_seconds <= latest):
             self._add_reading(*self._pending.popleft())
 
-    @property
-    def preview_slope(self) -> float:
-        """The slope with which to predict the draw at another load.
+    def preview(self, now: float) -> PreviewDraw:
+        """Return the figures for predicting the draw at another load. Needs at least one reading.
 
-        The fit assumes that the devices drew their first sample before the history. If the history
-        began during a rise, the fit is then too steep until the load changes again. Feedback
-        corrects that error, but a preview cannot. Control cannot use this fit: while the timing is
-        unknown, it leaves out so many readings that the timing is not learned.
+        The main fit assumes that the devices drew their first sample before the history. If the
+        load had just risen, that fit is too low for a minute, or too steep until the load changes
+        again. Feedback corrects those errors, but a preview cannot, so a preview leaves out the
+        readings that may predate the history. Control cannot do so: while the timing is unknown,
+        so many readings are left out that the timing is not learned.
         """
-        if self.timing.delay_seconds is not None:
-            return self.fit.slope  # the history explains a change in the readings
+        watts, _ = self.fit.predict(self._devices.watts, now)
+        if self.timing.delay_seconds is not None and not self._earlier_load:
+            return PreviewDraw(watts, self.fit.slope)  # the history explains a change of the value
         if self._recorded_fit is None:
-            points = (p for p in self._points if p.devices.unknown_ratio < _PREDATING_RATIO)
-            self._recorded_fit = _fit_of(points, self._noise)
-        return self._recorded_fit.slope
+            self._recorded_fit = _fit_of(self._recorded_points(), self._noise)
+        fit = self._recorded_fit
+        if not self._earlier_load:
+            # The devices were idle at first, or started long ago, so the main fit is not too low.
+            return PreviewDraw(watts, fit.slope)
+        if fit.point_count < _PREVIEW_POINTS_MIN:
+            return PreviewDraw(watts, fit.slope, may_understate=True)
+        watts, _ = fit.predict(self._devices.watts, now)
+        return PreviewDraw(watts, fit.slope)
 
-    def preview_line(self, gpu_watts: float, now: float) -> tuple[float, float]:
-        """Return the base and slope of the node's draw over its GPUs', which draw this now."""
-        slope = self.preview_slope
-        present_watts, _ = self.fit.predict(self._devices.watts, now)
-        return present_watts - slope * gpu_watts, slope
+    def _recorded_points(self) -> Iterable[MeterPoint]:
+        """Return the readings that the history covers."""
+        if not self._earlier_load:
+            return (p for p in self._points if p.devices.unknown_ratio < _PREDATING_RATIO)
+        # Do not rely on the learned timing: if the history shows only the end of a rise, a slow
+        # meter looks like a fast meter with a steep slope.
+        points = _without_repeats(self._points) if self.timing.is_period_assumed else self._points
+        since = self.history.start_seconds + LATE_METER_SECONDS
+        return (p for p in points if p.at_seconds >= since)
 
     def _distance_watts(self, devices_watts: float) -> float:
         return self._present.distance_watts(devices_watts, self.history, self.timing)

@@ -52,6 +52,7 @@ class MeterFit:
     def __init__(self, noise_ratio: float) -> None:
         self.noise_ratio = noise_ratio
         self.last: MeterPoint | None = None
+        self.point_count = 0
         self.slope = SLOPE
         self._slope_variance = SLOPE_ERROR**2
         self._level = 0.0
@@ -115,6 +116,7 @@ class MeterFit:
 
     def add(self, point: MeterPoint) -> None:
         """Correct the line with a reading."""
+        self.point_count += 1
         timing_variance = (self.slope * point.devices.error_watts) ** 2
         if self.last is None:
             self._level = point.meter_watts

@@ -35,6 +35,8 @@ _GRID_RATIO = 0.1
 _USUAL_PERIOD_SECONDS = 12.0
 """Until the period is known, an unchanged value counts again after this long."""
 PERIOD_SECONDS_MAX = 65.0
+LATE_METER_SECONDS = 65.0
+"""Most meters show a change of the load within this time, even those that average a minute."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -47,7 +47,7 @@ def reported_slope(first_second, seed):
         reading = NodePower(power_watts=shown, source="pdu", is_estimated=False, age_seconds=0)
         line = share.update(RackSample(own_id=min(gpus), members=members, reading=reading), now)
     assert line is not None
-    return share.preview_slope
+    return share.preview(BUSY_WATTS, now).slope
 
 
 @pytest.mark.parametrize("seed", SEEDS)

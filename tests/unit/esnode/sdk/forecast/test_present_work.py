@@ -66,7 +66,8 @@ def previewed_line(draws, delay, window):
             power_watts=watts, source="dcmi", is_estimated=False, age_seconds=now % 5
         )
         estimator.record_meter(reading, now)
-    base_watts, slope = estimator.preview_line(draws[-1], now)
+    present_watts, slope, _ = estimator.preview(now)
+    base_watts = present_watts - slope * draws[-1]
     node = SimpleNamespace(
         machine=SimpleNamespace(draw_watts=watts, has_meter=True),
         has_unknown_draw=False,
