@@ -66,6 +66,7 @@ def test_completion_offers_job_and_node_names(
 
 def test_completion_offers_the_jobs_of_a_node_that_is_down(place):
     held = {"id": "019", "name": "tuning", "phase": "held", "user": "ada"}
+    held |= {"node": "02" * 16, "state": "held"}
     with fake_agent(Path(place["ESNODE_STATE_DIR"]), answers={"/v1/jobs": (200, JOBS)}) as agent:
         agent.found["held"] = [held]
 
