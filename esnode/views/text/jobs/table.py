@@ -162,7 +162,7 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
             if node["trouble"] == REMOVED_NODE:
                 yield (
                     f"jobs that are unreachable on {name} must be recovered or cancelled; "
-                    "`esnode job show JOB` gives the command"
+                    "`esnode job show` gives the command for each job"
                 )
             else:
                 yield stuck_jobs_text(node["name"], is_slow=node.get("is_slow", False))
