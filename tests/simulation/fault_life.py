@@ -225,8 +225,10 @@ def recovery_after_a_revocation(row):
     row.sign("n1", f"cluster revoke {node}")
     row.wait(3)
     recovery = f"cluster recover {node} --powered-off"
-    for command in ("jobs", "job show train"):
-        assert recovery in words(row.run("n1", command))
+    for command in ("jobs", "job show train", "why train"):
+        output = words(row.run("n1", command))
+        assert recovery in output
+        assert "is back" not in output  # a removed node cannot return
 
     row.sign("n1", recovery)
 

@@ -11,10 +11,11 @@ from cluster.base.ids import NodeId
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
-from esnode.jobs.cluster.queries.listing_wire import LISTING
+from esnode.jobs.cluster.queries.listing_wire import LISTING, describe_listed
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.document import JobView
 from esnode.jobs.model.state import JobTable
+from esnode.views.text.jobs.why import job_line
 from tests.support.builders.calls import answered
 from tests.support.builders.job_backups import backup
 from tests.support.builders.job_records import JOB, OTHER, starting, submitted
@@ -108,6 +109,9 @@ async def test_running_job_of_a_node_that_answers_late_is_not_queued(autojump_cl
     (job,) = found.nodes[1].jobs
     assert (job.last_state, found.nodes[1].is_slow) == ("running", True)
     assert "recover" not in job.why
+    explanation = job_line(describe_listed(job) | {"node_name": "n001"})
+    assert "is not declared failed" in explanation
+    assert "cluster recover" not in explanation
 
 
 async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> None:

@@ -140,7 +140,7 @@ def job_reason(job: JobSummary) -> str:
     return str(job["trouble"] or (job["waits"][0] if job["waits"] else "") or job["reason"])
 
 
-def stuck_jobs_text(node: str, *, is_slow: bool = False) -> str:
+def _stuck_jobs_text(node: str, *, is_slow: bool) -> str:
     """Explain why the jobs of a silent node cannot start, and what to do if it is down."""
     stuck = f"jobs that wait on {node} cannot start on any node until its agent"
     if is_slow:
@@ -165,7 +165,7 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
                     "`esnode job show` gives the command for each job"
                 )
             else:
-                yield stuck_jobs_text(node["name"], is_slow=node.get("is_slow", False))
+                yield _stuck_jobs_text(node["name"], is_slow=node.get("is_slow", False))
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
         elif more := node["more_count"]:

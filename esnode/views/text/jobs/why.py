@@ -10,18 +10,18 @@ from esnode.sdk.why.job_rows import SlowestGpu
 from esnode.views.text.efficiency import joules_text
 from esnode.views.text.jobs.causes import CLOCK_CAUSES
 from esnode.views.text.jobs.queue import position_text, start_text
-from esnode.views.text.jobs.table import job_state, stuck_jobs_text
+from esnode.views.text.jobs.table import job_state
 from esnode.views.text.text import one_line
 
 
 def job_line(job: ClusterJob) -> str:
     """Say why a job is queued or did not finish, or how fast it runs under its own power limit."""
-    if job["state"] == JobState.HELD:
-        node = job["node_name"]
-        is_unprotected = "backup" in job and job["backup"]["is_unprotected"]
-        remedy = job["backup"]["advice"] if is_unprotected else stuck_jobs_text(node)
+    if backup := job.get("backup"):
         state = f" (last known state: {job['last_state']})" if job.get("last_state") else ""
-        return one_line(f"{job['name']} is on {node}, which is unreachable{state}; {remedy}.")
+        return one_line(
+            f"{job['name']} is on {job['node_name']}, which is unreachable{state}. "
+            f"No other node starts the job automatically; {backup['advice']}"
+        )
     if job["state"] in UNSUCCESSFUL_JOB_STATES:
         has_failed = job["state"] == JobState.FAILED
         outcome = "failed" if has_failed else f"was {job_state(job)}"
