@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agent.agents import run_esnode, wait_until
+from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
 from tests.support.harness.jobs.migration_racks import MovingRack
 from tests.support.harness.jobs.submitting_user import HERE, THERE, User
 
@@ -55,9 +55,14 @@ def test_each_job_has_a_page_with_its_state(rack, sweep, name, state):
 
 
 def test_the_list_counts_every_waiting_job(rack, sweep):
-    wait_until(lambda: "1,000" in page(rack, "view=jobs"), seconds=30, why="the true count")
+    def counts_from_the_nodes_own_list():
+        text = page(rack, "view=jobs")
+        # If the node answers late, the count comes from backups, which omit succeeded jobs.
+        assert "from their backups" not in text
+        assert "1,000" in text
+        assert "early" in text
 
-    assert "early" in page(rack, "view=jobs")
+    eventually(counts_from_the_nodes_own_list, seconds=30)
 
 
 def test_a_range_selects_runs_by_their_number(sweep):
