@@ -92,6 +92,7 @@ column for it. A `_ratio` runs from 0 to 1.
   The sections below are the collector names.
 - **Profiles**: `full` has every metric, and `basic` those marked in the column *Basic*.
   {profiles}
+- **`currency`** names a power domain (`rack:r01`), except on cost metrics.
 - **Cardinality**: a family has at most `metrics_series_max` series. New series beyond that are
   counted in `esnode_metrics_series_dropped_total`, `/status` and `esnode diagnostics`.
 
