@@ -4,4 +4,4 @@ from esnode.base import shadowing
 
 shadowing.check_cluster_package()
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"

@@ -1,5 +1,5 @@
 # The build context is the output of deploy/build.sh, with one version in it:
-#   deploy/build.sh --format tar && docker build -f deploy/docker/Dockerfile -t localhost/esnode:0.13.0 dist
+#   deploy/build.sh --format tar && docker build -f deploy/docker/Dockerfile -t localhost/esnode:0.14.0 dist
 ARG BASE=docker.io/library/debian:bookworm-slim
 FROM ${BASE}
 

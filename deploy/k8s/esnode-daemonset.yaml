@@ -67,7 +67,7 @@ spec:
       - operator: Exists
       containers:
         - name: agent
-          image: "localhost/esnode:0.13.0"
+          image: "localhost/esnode:0.14.0"
           imagePullPolicy: IfNotPresent
           command: [esnode, agent]
           env:

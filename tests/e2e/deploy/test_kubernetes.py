@@ -35,7 +35,7 @@ ONE_MACHINE = {
 }
 PREDECESSOR_VALUES = (
     "--set=image.repository=myregistry/esnode-core",
-    "--set=image.tag=0.13.0",
+    "--set=image.tag=0.14.0",
     "--set=tsdb.hostPath=/var/lib/esnode/tsdb",
     "--set=config.orchestrator.allowPublic=false",
     "--set=config.orchestrator.token=",
