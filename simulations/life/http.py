@@ -44,13 +44,6 @@ def add_route(app: web.App, path: str, route: web.Handler, methods: list[str]) -
     _ROUTES[app].append((path.split("/"), methods, partial(app._run_route, path, route)))
 
 
-def remove_route(app: web.App, path: str) -> None:
-    """Make a route answer 404, as on an agent that is too old to have it."""
-    remaining = [route for route in _ROUTES[app] if route[0] != path.split("/")]
-    assert len(remaining) < len(_ROUTES[app]), f"no route {path}"
-    _ROUTES[app] = remaining
-
-
 async def read_body(request: web.Request) -> bytes:
     """Stand in for `Request.body`."""
     return bytes(request.scope[_BODY])

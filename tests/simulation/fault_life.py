@@ -11,8 +11,6 @@ from pathlib import Path
 
 from cluster.base.ids import NodeId
 from esnode.base.clock import unix_seconds
-from esnode.model.routes.jobs import FIND_JOBS
-from simulations.life import http
 from simulations.life.draws import wall_watts
 from tests.simulation.entry_point import run_and_exit
 from tests.simulation.row_life import Row
@@ -207,12 +205,6 @@ def commands_after_a_removal(row):
     assert exit_code("job resume * --restart --dry-run") == 0
     wait = row.run("n1", "job wait pinned")
     assert (wait.exit_code, "no answer" in wait.output) == (1, False)
-
-
-def commands_after_a_removal_without_the_job_query(row):
-    """An agent of 0.12.0 has no job query, so the commands read its job list instead."""
-    http.remove_route(row.life.servers["n1"].agent._endpoints._control_app, FIND_JOBS.path)
-    commands_after_a_removal(row)
 
 
 def recovery_after_a_revocation(row):

@@ -20,7 +20,6 @@ from tests.support.harness.agent.forked_commands import run_life
         "job_that_only_one_other_node_can_run",
         "job_sent_to_its_only_node",
         "commands_after_a_removal",
-        "commands_after_a_removal_without_the_job_query",
         "recovery_after_a_revocation",
         "job_that_ends_while_its_agent_is_down",
         "recovered_jobs",

@@ -22,7 +22,7 @@ from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, progress_line
-from esnode.jobs.model.name_patterns import has_ranges, is_pattern
+from esnode.jobs.model.name_patterns import is_pattern
 from esnode.jobs.model.time_limits import parse_time_limit
 from esnode.model.documents.jobs import JobDocument
 from esnode.model.job_states import LIVE_PHASES, Phase
@@ -239,9 +239,7 @@ def change_jobs(
             echo(json.dumps({"id": job.id, "name": record["name"]}) if as_json else one_line(line))
         ctx.exit(code)
     sender = Sender(session, send, selector)
-    # A node of 0.12.0 would read a range as a set of characters, and change other jobs.
-    is_by_node = selector.is_bulk and not any(map(has_ranges, selector.names))
-    changed = sender.change_by_node(jobs, bulk) if bulk and is_by_node else {}
+    changed = sender.change_by_node(jobs, bulk) if bulk and selector.is_bulk else {}
     for job_id, node in changed.items() if as_json else ():
         echo(json.dumps(without_values(fetch_job(node.endpoint, job_id))))
     jobs = [job for job in jobs if job.id not in changed and job.id not in sender.unconfirmed]

@@ -32,11 +32,6 @@ def is_pattern(text: str) -> bool:
     return any(character in text for character in "*?[")
 
 
-def has_ranges(pattern: str) -> bool:
-    """Whether a pattern has numbers in brackets, which 0.12.0 would read as characters."""
-    return bool(_parse(pattern)[1])
-
-
 def has_mistyped_range(pattern: str) -> bool:
     """Whether a pattern has numbers in brackets that are no valid list of ranges."""
     return not all(_parse(pattern)[1])

@@ -543,7 +543,7 @@ class FoundJobs(TypedDict):
     """The selected jobs of silent and removed nodes, as their backups describe them."""
     silent_nodes: list[QueriedNode]
     older_nodes: list[QueriedNode]
-    """These run 0.12.0, and have no such query. Read their `/v1/jobs`."""
+    """Always empty."""
     names: dict[str, str]
     """By ID: the nodes from which the jobs came."""
     warning: str | None

@@ -7,14 +7,12 @@ node is down, so that it is known only from a backup on another node.
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.base.inputs.errors import shortened
-from esnode.client import AgentRefused, AgentUnreachable
 from esnode.client.routes import fetch
 from esnode.jobs.model.job_query import WORDS_CHARACTERS_MAX, JobQuery
 from esnode.jobs.model.name_patterns import has_mistyped_range
@@ -24,12 +22,11 @@ from esnode.model.documents.jobs import (
     ClusterJob,
     FoundJob,
     FoundJobs,
-    QueriedNode,
 )
 from esnode.model.job_states import SENT_PHASES, JobState, Phase
-from esnode.model.routes.jobs import FIND_JOBS, NODE_JOBS
+from esnode.model.routes.jobs import FIND_JOBS
 from esnode.sdk.base.errors import InvalidRequest
-from esnode.sdk.jobs.jobs import fetch_cluster_jobs, user_of
+from esnode.sdk.jobs.jobs import user_of
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -108,15 +105,14 @@ def find_jobs(
 ) -> FoundJobs:
     """Return all nodes' records. `is_own` selects the caller's, whom only the agent may know."""
     parameters = msgspec.to_builtins(query) | {"me": is_own, "wait": timeout_seconds / 2}
-    try:
-        found = fetch(endpoint, FIND_JOBS, query=parameters, timeout_seconds=timeout_seconds)
-    except AgentRefused as refused:
-        if refused.status != 404:
-            raise
-        found = _without_query(endpoint, timeout_seconds)
+    found = fetch(endpoint, FIND_JOBS, query=parameters, timeout_seconds=timeout_seconds)
     if is_own:
         query = msgspec.structs.replace(query, users=found["caller"])
-    _read_older_nodes(endpoint, query, found, timeout_seconds)
+    found["held"] = [
+        job
+        for job in found["held"]
+        if query.selects(job["id"], job["name"], user_of(job), job["phase"])
+    ]
     # A removed node matters only until its selected jobs are recovered or cancelled.
     with_held_jobs = {job["node"] for job in found["held"] if job["state"] == JobState.HELD}
     found["silent_nodes"] = [
@@ -125,51 +121,6 @@ def find_jobs(
         if node["trouble"] != REMOVED_NODE or node["node"] in with_held_jobs
     ]
     return found
-
-
-def _without_query(endpoint: "AgentEndpoint", timeout_seconds: float) -> FoundJobs:
-    """An agent of 0.12.0 has no query, so each of its nodes is read like an older node."""
-    listing = fetch_cluster_jobs(
-        endpoint, is_all=True, timeout_seconds=timeout_seconds, may_be_standalone=True
-    )
-    nodes: list[QueriedNode] = [
-        {"node": node["node"], "name": node["name"], "trouble": node["trouble"]}
-        for node in listing["nodes"]
-    ]
-    silent = {node["node"] for node in nodes if node["trouble"]}
-    return {
-        "schema": FIND_JOBS.schema,
-        "caller": system.user_name(),
-        "node": nodes[0]["node"],
-        "jobs": [],
-        "held": [job for job in listing["jobs"] if job["node"] in silent],
-        "silent_nodes": [node for node in nodes if node["trouble"]],
-        "older_nodes": [node for node in nodes if not node["trouble"]],
-        "names": {node["node"]: node["name"] for node in nodes if node["node"]},
-        "warning": listing.get("warning"),
-        "is_starting": False,
-        "is_discovering": listing.get("is_discovering", False),
-    }
-
-
-def _read_older_nodes(
-    endpoint: "AgentEndpoint", query: JobQuery, found: FoundJobs, timeout_seconds: float
-) -> None:
-    def is_selected(row: AnyJob) -> bool:
-        return query.selects(row["id"], row["name"], user_of(row), row["phase"])
-
-    found["held"] = list(filter(is_selected, found["held"]))
-    for node in found["older_nodes"]:
-        node_id = None if node["node"] == found["node"] else node["node"]
-        try:
-            document = fetch(endpoint, NODE_JOBS, node_id=node_id, timeout_seconds=timeout_seconds)
-        except (AgentRefused, AgentUnreachable) as error:
-            found["silent_nodes"].append(node | {"trouble": str(error)})
-            continue
-        where = {"node": node["node"], "node_name": node["name"]}
-        found["jobs"] += (
-            cast("FoundJob", {**row, **where}) for row in document["jobs"] if is_selected(row)
-        )
 
 
 def silent_names(found: FoundJobs) -> list[str]:

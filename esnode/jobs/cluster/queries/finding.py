@@ -72,7 +72,7 @@ class JobFinder:
             "jobs": [],
             "held": [],
             "silent_nodes": [],
-            "older_nodes": [],
+            "older_nodes": [],  # COMPAT(0.13): its commands read this key
             "names": {},
             "warning": self.listing.why_only_local(),
             "is_starting": own is None and refusal_code(self.peers.why_not_now()) == "starting",
@@ -110,8 +110,6 @@ class JobFinder:
             node: QueriedNode = {"node": peer.node_id.hex(), "name": peer.name, "trouble": ""}
             if not isinstance(result, PeerRequestFailed):
                 _add(found, result, node)
-            elif result.is_refused:
-                found["older_nodes"].append(node)
             else:
                 name = unique_name(self.peers, peer, namesakes[peer.name])
                 reason = result.code or str(result)

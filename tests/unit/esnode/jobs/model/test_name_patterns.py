@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from esnode.base.inputs.ranges import expand_names
-from esnode.jobs.model.name_patterns import has_ranges, matches_name
+from esnode.jobs.model.name_patterns import matches_name
 
 SWEEP = [f"lr-{number}" for number in range(1, 131)]
 
@@ -40,7 +40,6 @@ def test_a_range_selects_whole_numbers(pattern, numbers):
     ["lr-[1-3]", "lr-[12]", "lr-[135]", "lr-[0-9]*", "l[qr]-?", "[", "lr-[!12]", "lr-[12.]*"],
 )
 def test_a_set_of_characters_keeps_its_meaning(pattern):
-    assert not has_ranges(pattern)
     assert numbers_of(pattern) == [int(name[3:]) for name in SWEEP if fnmatchcase(name, pattern)]
 
 
