@@ -8,6 +8,7 @@ from typing import NamedTuple
 import trio
 
 from esnode.base.clock import unix_seconds
+from esnode.base.tls import load_context, why_untrusted
 from esnode.control.alerts.formats import Message
 
 RETRY_AFTER_SECONDS_MAX = 3600.0
@@ -35,11 +36,14 @@ async def post(url: str, message: Message, timeout_seconds: float) -> Answer:
     """Send one request. A failure is part of the answer."""
     import httpx
 
-    def make_client() -> httpx.AsyncClient:
+    def trusted_authorities() -> ssl.SSLContext:
         # The bundled authorities serve a container that has none; the system's, a site's own.
         context = httpx.create_ssl_context()
         context.load_default_certs()
-        return httpx.AsyncClient(verify=context, timeout=timeout_seconds)
+        return context
+
+    def make_client() -> httpx.AsyncClient:
+        return httpx.AsyncClient(verify=load_context(trusted_authorities), timeout=timeout_seconds)
 
     logging.getLogger("httpx").setLevel(logging.WARNING)  # it logs whole URLs
     response: httpx.Response | None = None
@@ -60,7 +64,7 @@ async def post(url: str, message: Message, timeout_seconds: float) -> Answer:
     # The last two come from unusable proxy settings.
     except (httpx.HTTPError, httpx.InvalidURL, OSError, ValueError, ImportError) as error:
         if response is None:
-            return Answer(_describe(error))
+            return Answer(why_untrusted(error) or _describe(error))
     assert response is not None
     status = response.status_code
     return Answer(
@@ -87,8 +91,6 @@ def _describe(error: BaseException) -> str:
     """Name the cause. The text of an httpx error may contain the URL, so it is not used."""
     cause: BaseException | None = error
     while cause is not None:
-        if isinstance(cause, ssl.SSLCertVerificationError):
-            return f"its certificate is not trusted ({cause.verify_message})"
         if isinstance(cause, OSError) and cause.strerror:
             # trio appends the address to the system's message.
             return cause.strerror.rpartition(": ")[2].lower()

@@ -112,7 +112,6 @@ def tls_context(options: TlsOptions) -> ssl.SSLContext:
     except OSError as error:
         cause = "not an unencrypted PEM file" if isinstance(error, ssl.SSLError) else error.strerror
         raise MeterError(MeterState.MISCONFIGURED, f"{key}: {cause}") from None
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # trust a pinned device certificate
     context.check_hostname = options.verify_tls and options.verify_hostname
     if not options.verify_tls:
         context.verify_mode = ssl.CERT_NONE

@@ -1,12 +1,13 @@
 """The MQTT client against Mosquitto."""
 
 import json
+import ssl
 
 import pytest
-import trustme
 from paho.mqtt import publish
 
 from esnode.base.clock import unix_seconds
+from tests.support.builders.home_made_ca import HomeMadeCa
 from tests.support.builders.meters import table
 from tests.support.harness.agent.agents import wait_until
 from tests.support.harness.third_party.meter_servers import SECRET, mosquitto, poll_once, polling
@@ -95,9 +96,11 @@ def test_wrong_password_is_reported_as_denied(broker):
 # After a failed handshake, paho leaves its socket to the garbage collector.
 @pytest.mark.filterwarnings("ignore:unclosed <ssl.SSLSocket:ResourceWarning")
 def test_mutual_tls_requires_a_client_certificate(tmp_path):
-    authority, ca, pem = trustme.CA(), str(tmp_path / "ca.pem"), str(tmp_path / "both.pem")
-    authority.cert_pem.write_to_path(ca)
-    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pem)
+    authority = HomeMadeCa(tmp_path / "ca")
+    ca, pem = authority.path, authority.issue()
+    publisher = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    publisher.load_verify_locations(ca)
+    publisher.load_cert_chain(pem)
     settings = f"cafile {ca}", f"certfile {pem}", f"keyfile {pem}", "require_certificate true"
     with mosquitto(tmp_path, *settings) as broker:
         assert "TLS" in poll_once(meter(broker)).reason
@@ -105,5 +108,5 @@ def test_mutual_tls_requires_a_client_certificate(tmp_path):
         assert poll_once(meter(broker, ca_cert_path=ca)).state == "unreachable"
         with polling(meter(broker, ca_cert_path=ca, client_cert_path=pem)) as poll:
             poll()
-            send(broker, "a", 700, tls={"ca_certs": ca, "certfile": pem})
+            send(broker, "a", 700, tls=publisher)
             soon(lambda: poll().watts == 700)

@@ -10,7 +10,7 @@ import httpx
 import trio
 
 from esnode.base.thread_pools import thread_pool
-from esnode.base.tls import client_context
+from esnode.base.tls import client_context, why_untrusted
 from esnode.control.schedulers.kubernetes.settings import KubernetesSettings
 
 REQUEST_SECONDS = 20.0
@@ -84,6 +84,8 @@ class KubernetesClient:
         except trio.TooSlowError, httpx.TimeoutException:
             raise KubernetesError(f"{url} timed out") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
+            if reason := why_untrusted(error):  # httpx leaves the text of that error empty
+                raise KubernetesError(f"{url}: {reason}; check kubernetes_ca_path") from None
             raise KubernetesError(
                 f"{url} is unreachable: {str(error) or 'connection lost'}"
             ) from None
