@@ -11,10 +11,13 @@ from collections.abc import Mapping
 from math import inf
 from typing import Any
 
+import h11
 import structlog
 import trio
 from hypercorn.config import Config
 from hypercorn.events import Closed, Event, RawData
+from hypercorn.protocol.events import Event as StreamEvent
+from hypercorn.protocol.events import StreamClosed
 from hypercorn.protocol.h11 import H11Protocol
 from hypercorn.trio.task_group import TaskGroup
 from hypercorn.trio.worker_context import WorkerContext
@@ -44,6 +47,24 @@ _DISCONNECTED = (trio.BrokenResourceError, trio.ClosedResourceError)
 class _Http1Only(H11Protocol):
     async def _check_protocol(self, event: object) -> None:
         """Ignore upgrades to HTTP/2, whose streams would bypass the connection limit."""
+
+    async def stream_send(self, event: StreamEvent) -> None:
+        """When a handler returns, keep the connection only if the exchange was complete.
+
+        hypercorn would keep the client of a broken response waiting, and go on reading a refused
+        request, until the idle timeout.
+        """
+        await super().stream_send(event)
+        if isinstance(event, StreamClosed):
+            if {self.connection.our_state, self.connection.their_state} != {h11.DONE}:
+                await self.context.terminated.set()
+            await super()._maybe_recycle()
+
+    async def _maybe_recycle(self) -> None:
+        """Leave that to `stream_send`.
+
+        hypercorn also calls this at a request's end, where a shutdown would lose the response.
+        """
 
 
 class HttpConnection:

@@ -7,8 +7,10 @@ from collections.abc import AsyncGenerator
 import pytest
 import structlog
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from esnode.agent.api.auth import AuthMiddleware, AuthPolicy
+from esnode.agent.api.connection import HttpConnection
 from esnode.agent.api.request_body import json_body
 from esnode.agent.api.server import Server
 from esnode.agent.api.web import BODY_BYTES_MAX, App, Request, Response, event_stream
@@ -170,3 +172,65 @@ async def test_no_spelling_of_a_path_bypasses_the_token(path):
         client = await connect()
         await client.send_all(f"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n".encode())
         assert (await all_of(client))[9:12] in (b"401", b"404")
+
+
+async def test_connection_closes_after_a_response_to_an_unfinished_request():
+    """Otherwise a refused client could go on sending until the idle timeout."""
+    async with serving(server_of()) as connect:
+        client = await connect()
+        size = BODY_BYTES_MAX + 1
+        await client.send_all(ORDER + CHUNKED + b"%x\r\n" % size + b" " * size)
+
+        with trio.fail_after(20):
+            assert (await all_of(client)).startswith(b"HTTP/1.1 413")
+
+
+@contextlib.asynccontextmanager
+async def connected(app):
+    """Yield a connection that serves a plain ASGI application, and its client."""
+    ours, theirs = map(trio.SocketStream, trio.socket.socketpair())
+    connection = HttpConnection(ours, app, client=None, idle_seconds=75)
+    async with ours, theirs, trio.open_nursery() as nursery:
+        nursery.start_soon(connection.run, {})
+        with trio.fail_after(20):
+            yield connection, theirs
+        nursery.cancel_scope.cancel()
+
+
+async def test_connection_closes_when_a_response_breaks_off():
+    async def app(scope, receive, send):
+        await send({"type": "http.response.start", "status": 200, "headers": []})
+
+    async with connected(app) as (_, client):
+        await client.send_all(STREAM + b"\r\n")
+
+        assert (await all_of(client)).startswith(b"HTTP/1.1 200")
+
+
+async def test_upload_that_ends_during_a_shutdown_gets_its_response():
+    began = trio.Event()
+
+    async def app(scope, receive, send):
+        began.set()
+        while (await receive()).get("more_body"):
+            pass
+        await wait_all_tasks_blocked()
+        await send({"type": "http.response.start", "status": 204, "headers": []})
+        await send({"type": "http.response.body"})
+
+    async with connected(app) as (connection, client):
+        await client.send_all(ORDER + b"Content-Length: 2\r\n\r\n{")
+        await began.wait()
+        await connection.finish()
+        await client.send_all(b"}")
+
+        assert (await all_of(client)).startswith(b"HTTP/1.1 204")
+
+
+async def test_pipelined_requests_are_all_answered():
+    async with serving(server_of()) as connect:
+        client = await connect()
+        order = ORDER + b"Content-Length: 2\r\n"
+        await client.send_all((order + b"\r\n{}") * 50 + order + b"Connection: close\r\n\r\n{}")
+
+        assert (await all_of(client)).count(b"HTTP/1.1 200") == 51
