@@ -27,13 +27,11 @@ uv_install() { "$work/tools/bin/uv" pip install --quiet --no-config --python "$w
 fix_times() { find "$1" -exec touch --no-dereference --date "@$SOURCE_DATE_EPOCH" {} +; }
 conda_packages() { sed -n 's/.*"extracted_package_dir": "\(.*\)".*/\1/p' "$conda"/conda-meta/*.json; }
 
-conda_install() {  # LOCK PLATFORM OPTION...
-    { echo @EXPLICIT; sed "s|^|${CONDA_FORGE_URL:-https://conda.anaconda.org/conda-forge}/|" "$lock/$1"; } > "$work/conda.txt"
-    micromamba create --quiet --yes --no-pyc --file "$work/conda.txt" --platform "${@:2}" > /dev/null ||
-        die "cannot install deploy/lock/$1: a download failed, or its checksum differs"
+conda_python() {  # PLATFORM OPTION...
+    { echo @EXPLICIT; sed "s|^|${CONDA_FORGE_URL:-https://conda.anaconda.org/conda-forge}/|" "$lock/python-$1.txt"; } > "$work/conda.txt"
+    micromamba create --quiet --yes --no-pyc --file "$work/conda.txt" --platform "$@" > /dev/null ||
+        die "cannot install deploy/lock/python-$1.txt: a download failed, or its checksum differs"
 }
-
-conda_python() { conda_install "python-$1.txt" "$@"; }  # PLATFORM OPTION...
 
 archive() {  # DIRECTORY NAME
     fix_times "$1"
@@ -104,14 +102,6 @@ add_unix_python() {  # FROM
     site=$python/lib/python$PYTHON/site-packages
 }
 
-# A supervisor of 0.12.0 imports from Python 3.12 when its job exits, and an upgrade must not remove that.
-add_library_for_running_jobs() {  # PLATFORM
-    local previous=$work/$target/previous
-    conda_install "python-0.12.0-$1.txt" "$1" --prefix "$previous" --relocate-prefix "$PREFIX/python"
-    add_standard_library "$previous/lib/python3.12" "$python/lib/python3.12"
-    cp "$previous"/conda-meta/*.json "$conda/conda-meta/"  # for the SBOM
-}
-
 add_esnode() {  # WHEEL_PLATFORM
     local options=(--target "$site" --python-platform "$1" --only-binary :all:)
     uv_install "${options[@]}" --require-hashes --requirement "$lock/requirements.txt"
@@ -137,7 +127,7 @@ finish_bundle() {
     cp "$bundle/sbom.cdx.json" "$work/out/esnode-$version-$target.cdx.json"
     # Hash-based bytecode stays valid when a package manager changes timestamps. In parallel, it would vary.
     find "$bundle" -name __pycache__ -prune -exec rm -r {} +
-    build_python -W ignore -m compileall -q --invalidation-mode checked-hash -x /python3.12/ -s "$root" -p / "$python"
+    build_python -W ignore -m compileall -q --invalidation-mode checked-hash -s "$root" -p / "$python"
     chmod -R u=rwX,go=rX "$bundle"
 }
 
@@ -146,7 +136,6 @@ build_linux() {  # ARCH MACHINE CONDA_PLATFORM
     # Without relocation, OpenSSL would load its configuration from the temporary build directory.
     start_bundle "linux-$arch" "$3" --relocate-prefix "$PREFIX/python"
     add_unix_python "$conda"
-    add_library_for_running_jobs "$3"
     add_esnode "$machine-manylinux_2_28"
     add_unix_commands
     mv "$site"/share/esnode/{systemd,slurm,snakemake} "$bundle/"

@@ -14,7 +14,7 @@ from esnode.base.inputs.errors import shortened_list
 Release = tuple[int, int]
 """A major and a minor version."""
 
-OLDEST_SUPPORTED: Release = (0, 12)
+OLDEST_SUPPORTED: Release = (0, 13)
 OLDEST_SUPPORTED_VERSION = f"{OLDEST_SUPPORTED[0]}.{OLDEST_SUPPORTED[1]}.0"
 
 

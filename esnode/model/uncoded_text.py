@@ -150,8 +150,3 @@ _NAMELESS_REASON = re.compile(
 def reason_without_names(reason: str) -> str:
     """Return the start of a job's reason if that is a known phrase without a name; else empty."""
     return found[0] if (found := _NAMELESS_REASON.match(reason)) else ""
-
-
-def is_unknown_forwarded_route(text: str) -> bool:
-    """Whether a peer has refused a route that it lacks. The code is that of any denied access."""
-    return "Only requests about one job can be forwarded" in text

@@ -361,7 +361,7 @@ def switch_version(life: Cluster, node: str) -> None:
     """Restart an agent so that it reports an unsupported version, or its own again."""
     server = life.running(node)
     server.stop()
-    server.old_version = "" if server.old_version else "0.11.0"
+    server.old_version = "" if server.old_version else "0.12.0"
     server.version_seconds = life.now
     life.start(server)
 

@@ -130,7 +130,7 @@ def drain_crowded(life: Cluster, node: str, fault: str) -> None:
 
 
 def _shares_one_queue(life: Cluster) -> bool:
-    """Whether every node is reachable, and may be sent jobs. An agent before 0.12.0 may not."""
+    """Whether every node is reachable, and may be sent jobs. An agent before 0.13.0 may not."""
     return not life.network.isolated and all(
         server.agent and not server.old_version for server in life.servers.values()
     )

@@ -1,6 +1,6 @@
 """Generate `frozen/VERSION-exit-codes.txt`, the exit codes of a release's commands.
 
-    python -m tests.compat.exit_codes 0.12.0
+    python -m tests.compat.exit_codes 0.13.0
 
 The released agents are taken through a series of states, and the released commands run in each.
 The file has one `[section]` per state, and one `CODE COMMAND` per line.

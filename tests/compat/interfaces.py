@@ -1,6 +1,6 @@
 """Generate `frozen/VERSION.txt`, the documented interfaces of a release.
 
-    python -m tests.compat.interfaces 0.12.0
+    python -m tests.compat.interfaces 0.13.0
 
 The list always comes from the released commit, never from the working tree. It has one
 `[section]` per command, Python module or other kind of interface, and one entry per line.

@@ -1,6 +1,6 @@
 """Generate `frozen/VERSION-json.txt`, the key paths of a release's JSON documents.
 
-    python -m tests.compat.json_keys 0.12.0
+    python -m tests.compat.json_keys 0.13.0
 
 The documents come from a rack that has a budget, jobs, a migration, a policy, history and faults.
 `/status` depends on the host, so it is built from the snapshot in which every field is set.

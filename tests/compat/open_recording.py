@@ -13,7 +13,8 @@ from functools import partial
 from pathlib import Path
 
 from tests.compat.racks import UpgradingRack
-from tests.compat.recorded_state import releases_since, stored_facts
+from tests.compat.recorded_state import stored_facts
+from tests.compat.release import releases_since
 from tests.support.harness.agent.agents import eventually
 from tests.support.harness.power.power_racks import NAMES, PowerRack
 

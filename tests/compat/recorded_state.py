@@ -1,6 +1,6 @@
 """Record what a release stores, as `state/VERSION.tar.xz`.
 
-    python -m tests.compat.recorded_state 0.12.0
+    python -m tests.compat.recorded_state 0.13.0
 
 The archive has the state directories of a used rack, and `recording.json` with what the release's
 agents served just before they stopped. From 0.4.0 to 0.11.0, the rack is in a row beside a *fixed*
@@ -22,7 +22,7 @@ from pathlib import Path
 
 from esnode.base.clock import unix_seconds
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
-from tests.compat.release import COMMITS, install
+from tests.compat.release import install, releases_since
 from tests.support.harness.agent.agents import eventually, wait_until
 from tests.support.harness.power.power_racks import NAMES, boottime_seconds
 from tests.support.harness.training.hooked_jobs import HookedJob
@@ -35,10 +35,6 @@ FRAMEWORKS = ("trainer", "lightning")
 SAVED_STEP = 5
 _OLD_NODE = "gpu-04"
 _JOB_KEYS = ("name", "epoch", "result", "exit_code", "submitted_at")
-
-
-def releases_since(version):
-    return list(COMMITS)[list(COMMITS).index(version) :]
 
 
 _RELEASES_WITH_FIXED_RACKS = releases_since("0.4.0")[: releases_since("0.4.0").index("0.11.0") + 1]

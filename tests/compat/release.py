@@ -33,11 +33,20 @@ COMMITS = {
     "0.10.0": "87c320fa",
     "0.11.0": "8c42f34b",
     "0.12.0": "1b9c1081",
+    "0.13.0": "dfc02e3c8",
 }
 LAST_RELEASE = list(COMMITS)[-1]
 """The release whose documented interfaces must keep working."""
-OWN_DEPENDENCIES = ("quart==0.22.0", "quart-trio==0.12.0")
-"""No release up to 0.12.0 runs with the versions that this code needs."""
+OWN_DEPENDENCIES = {
+    "hypercorn==0.18.0": "0.13.0",
+    "quart==0.22.0": "0.12.0",
+    "quart-trio==0.12.0": "0.12.0",
+}
+"""Each with the last release that excludes the version which this code needs."""
+
+
+def releases_since(version):
+    return list(COMMITS)[list(COMMITS).index(version) :]
 
 
 @dataclass(frozen=True)
@@ -100,7 +109,8 @@ def _unpack(folder, version):
         files.extractall(folder)
     archive.unlink()
     pip = (sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", folder)
-    if (done := subprocess.run([*pip, *OWN_DEPENDENCIES], capture_output=True)).returncode:
+    own = [name for name, last in OWN_DEPENDENCIES.items() if last in releases_since(version)]
+    if own and (done := subprocess.run([*pip, *own], capture_output=True)).returncode:
         pytest.skip(f"pip cannot install the dependencies of {version}: {done.stderr[-200:]}")
     if version == "0.3.0":  # Python 3.14's dataclasses refuse such a property
         aliases = folder / "cluster/_compat.py"

@@ -1,4 +1,4 @@
-"""Every peer RPC and setter message of the last release is read, and written back byte for byte."""
+"""Every recorded peer RPC and setter message is read, and written back byte for byte."""
 
 import contextlib
 import importlib
@@ -24,6 +24,8 @@ SETTER = Call(
 
 COMPLETED_BY_READER = {("aiops", "reply"), ("machine", "reply")}
 """Reading these adds the defaults of keys that were not sent, and turns 0 into 0.0."""
+DROPPED = {("job-preflight/1", "reply"): b',"takes_workdir":true'}
+"""Keys that no supported release needs. They are still read, but no longer written."""
 
 
 def recorded_cases():
@@ -68,7 +70,7 @@ def test_recorded_message_is_written_back_unchanged(kind, way, data):
     if (kind, way) in COMPLETED_BY_READER:
         assert is_contained(json.loads(data), json.loads(written))
     else:
-        assert written == data
+        assert written == data.replace(DROPPED.get((kind, way), b""), b"")
 
 
 def test_damaged_message_is_read_or_refused_as_malformed():

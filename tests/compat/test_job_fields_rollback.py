@@ -64,6 +64,7 @@ class Node:
             "after": [gate],
             "after_any": [gate],
             "at_most": 3,
+            "retries": 2,
         }
         (self.folder / "job.json").write_text(json.dumps(document))
         return self.submit("job.json")
@@ -86,10 +87,7 @@ def test_jobs_keep_their_fields_through_an_upgrade_and_a_rollback(tmp_path, rele
             gate = node.submit("--", "sh", "-c", "until [ -e open ]; do sleep 0.1; done")
             old = node.submit_with_every_field(gate)
             expected = node.fields(old)
-        for path in set(FIELD_VARIABLES.values()) - {
-            "interactive",
-            "retries",
-        }:  # it needs a terminal, or is new
+        for path in set(FIELD_VARIABLES.values()) - {"interactive"}:  # it needs a terminal
             assert getattr(expected, KEYS[path].attribute) != KEYS[path].default, path
 
         with node.running({}):
@@ -124,17 +122,13 @@ def test_an_update_and_a_retry_survive_a_rollback(tmp_path, release):
     with node.running(release.environment):
         assert node.document(waiting)["spec"]["command"] == ["touch", "corrected"]
         assert node.document(failing)["state"] == "stopped"
+        assert node.document(failing)["spec"]["retries"] == 2
     with node.running({}):
         assert node.document(failing)["spec"]["retries"] == 2
 
 
-@pytest.mark.parametrize(
-    ("starts_under_release", "kept_result"), [(True, "old new"), (False, "old old")]
-)
-def test_kept_and_live_files_survive_a_rollback(
-    tmp_path, release, starts_under_release, kept_result
-):
-    """The release keeps only the script, and leaves the project for a later upgrade."""
+@pytest.mark.parametrize("starts_under_release", [True, False])
+def test_kept_and_live_files_survive_a_rollback(tmp_path, release, starts_under_release):
     node = Node(tmp_path, "")
     node.flags = node.flags[:1]
     with ExitStack() as stack:
@@ -155,7 +149,7 @@ def test_kept_and_live_files_survive_a_rollback(
             node.run("job", "wait", kept, live)
             results = [node.run("job", "logs", job).splitlines()[-1] for job in (kept, live)]
 
-    assert results == [kept_result, "new new"]
+    assert results == ["old old", "new new"]
 
 
 def write_project(folder, version):
@@ -166,7 +160,7 @@ def write_project(folder, version):
 READ_SPECS = """
 import json, sys
 from esnode.jobs.model.spec_parser import document_of
-from esnode.jobs.model.state import decode_stored_spec
+from esnode.jobs.model.stored_spec import decode_stored_spec
 
 print(json.dumps([document_of(decode_stored_spec(text)) for text in sys.argv[1:]]))
 """
@@ -174,7 +168,6 @@ print(json.dumps([document_of(decode_stored_spec(text)) for text in sys.argv[1:]
 
 def test_release_reads_each_field_under_its_name(release):
     specs = [spec_with_field(variable) for variable in FIELD_VARIABLES]
-    specs = [spec for spec in specs if not spec.retries]  # which the release does not know
 
     documents = json.loads(release.python("-c", READ_SPECS, *map(encode_stored_spec, specs)))
 

@@ -13,10 +13,9 @@ from tests.compat.recorded_state import (
     FRAMEWORKS,
     RECORDINGS,
     SAVED_STEP,
-    releases_since,
     training_command,
 )
-from tests.compat.release import COMMITS, LAST_RELEASE
+from tests.compat.release import COMMITS, LAST_RELEASE, releases_since
 from tests.support.harness.agent.agents import REPOSITORY
 from tests.support.harness.power.power_racks import boottime_seconds
 from tests.support.harness.training.hooked_jobs import ForkServer, HookedJob

@@ -53,7 +53,7 @@ class Node:
     def install(self, source):
         for package in PACKAGES:
             shutil.copytree(source / package, self.site / package)
-        for dependency in source.glob("quart*"):  # a release has its own
+        for dependency in source.glob("hypercorn*"):  # a release has its own
             shutil.copytree(dependency, self.site / dependency.name)
 
     def start(self):

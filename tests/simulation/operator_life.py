@@ -220,7 +220,7 @@ def drained_peer_holds_a_backup():
 
 
 def nothing_relies_on_an_unsupported_agent():
-    """Beside an agent before 0.12.0, a budget can only be cut, and the status names that agent."""
+    """Beside an agent before 0.13.0, a budget can only be cut, and the status names that agent."""
     site = BusySite("r01", "r01", "r02")
     site.load(0.0, "n2")
     site.sign("n1", "power budget set r01 1700W --peak 2400W")
@@ -229,13 +229,13 @@ def nothing_relies_on_an_unsupported_agent():
         (rack,) = site.run("n1", "power status --json").document["currencies"]
         return [condition["kind"] for condition in rack["unmet_conditions"]]
 
-    site.restart_as("n2", "0.12.0")
+    site.restart_as("n2", "0.13.0")
     site.sign("n1", "power budget set r01 1800W --peak 2400W")
     assert "older_agent" not in unmet_kinds()
     site.wait(40)
     limit_watts = site.limit("n1")
 
-    site.restart_as("n2", "0.11.0")
+    site.restart_as("n2", "0.12.0")
     site.until(lambda: site.limit("n1") < limit_watts - 50)  # n2 now counts at its cap
     assert "older_agent" in unmet_kinds()
     assert "raises: n2" in " ".join(site.run("n1", "cluster alerts").output.split())

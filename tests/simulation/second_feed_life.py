@@ -288,7 +288,7 @@ def without_evidence(folder):
 
     racks.restart("n3", "0.7.0")
     racks.fit("older agent", 12)
-    assert racks.reason() == "the agent of n3 is older than 0.12.0"
+    assert racks.reason() == "the agent of n3 is older than 0.13.0"
 
 
 def absent_agent(folder):

@@ -391,7 +391,7 @@ def upgrade(site):
     site.keep({ROW_A: 3400, ("r02",): 1900})
     site.apply()
     site.until(lambda: site.caps_in(("r02",)) > 1700)
-    set_version(site, "n3", "0.11.0")  # a cut is still possible
+    set_version(site, "n3", "0.12.0")  # a cut is still possible
     write(1400, 2900)
     site.apply()
     site.keep({ROW_A: 2900, ("r02",): 1400})

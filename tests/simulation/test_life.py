@@ -688,7 +688,7 @@ def test_older_member_in_another_rack_blocks_a_new_budget_while_down():
         "add-key n1; switch-version n3; wait 10; wait 10; down n3 kill; restart n1 kill; wait 10"
     )
 
-    assert "older than 0.12.0" in transcript(TWO_RACKS, f"{steps}; budget n1 0.4 0 ops 0")
+    assert "older than 0.13.0" in transcript(TWO_RACKS, f"{steps}; budget n1 0.4 0 ops 0")
 
 
 def test_budget_set_does_not_count_an_observing_node_as_enforcing():

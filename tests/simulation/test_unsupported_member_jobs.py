@@ -1,4 +1,4 @@
-"""Tests that no job is sent to an agent before 0.12.0. See `unsupported_member_life.py`."""
+"""Tests that no job is sent to an agent before 0.13.0. See `unsupported_member_life.py`."""
 
 from tests.support.harness.agent.forked_commands import run_life
 

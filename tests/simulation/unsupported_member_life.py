@@ -1,4 +1,4 @@
-"""A member that runs a release before 0.12.0 gets no jobs until it is upgraded.
+"""A member that runs a release before 0.13.0 gets no jobs until it is upgraded.
 
 The scenario runs the real agents and commands on a virtual clock. Run this module in its own
 process, because it permanently replaces the clock, threads and network.
@@ -7,7 +7,7 @@ process, because it permanently replaces the clock, threads and network.
 from tests.simulation.entry_point import run_and_exit
 from tests.simulation.wait_life import Lab
 
-REASON = "is older than 0.12.0"
+REASON = "is older than 0.13.0"
 
 
 def restart_as(lab, name, version):
@@ -24,7 +24,7 @@ def states(lab):
 
 
 def jobs_wait_for_the_upgrade(lab):
-    restart_as(lab, "n2", "0.11.0")
+    restart_as(lab, "n2", "0.12.0")
     lab.submit("n1", "placed", "--node n2", seconds=40)
     lab.submit("n1", "moved", "--preemptible --node n1 --node n2")
 
@@ -35,7 +35,7 @@ def jobs_wait_for_the_upgrade(lab):
     assert migration.exit_code != 0, migration.output
     assert REASON in " ".join(migration.output.split()), migration.output
 
-    restart_as(lab, "n2", "0.12.0")
+    restart_as(lab, "n2", "0.13.0")
     lab.life.loop.sleep(40)
 
     assert states(lab)["placed"] == ("n2", "running")

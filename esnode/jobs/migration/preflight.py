@@ -45,7 +45,7 @@ class Request(msgspec.Struct, frozen=True):
     """A preflight request. Without a marker, shared storage is not checked."""
 
     work: str
-    """The encoded job; empty if an agent of 0.12.0 asks only for `takes_workdir`."""
+    """The encoded job."""
     marker: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
     sizes: dict[str, int | None] = {}
     """Files that must exist, with their size if it is final."""
@@ -57,8 +57,6 @@ class Response(msgspec.Struct, frozen=True):
     refusal: str = ""
     differing: tuple[str, ...] = ()
     """The names of the requested files that are missing or have another size."""
-    takes_workdir: bool = False
-    """Without this answer, an agent of 0.12.0 sends only the checkpoint of a private directory."""
 
 
 PREFLIGHT = Call("job-preflight/1", as_json(Request), as_json(Response))
@@ -170,8 +168,6 @@ class PreflightServer:
 
     async def answer(self, peer: NodeIdentity, request: Request) -> Response:
         """Serve a request. Raises `Malformed`."""
-        if not request.work:
-            return Response(takes_workdir=True)
         work = request.work.encode()
         # Admission first: the probe runs only as a user whose jobs this node accepts from peers.
         refusal = await self._admission.preflight(peer.node_id, work)

@@ -1,13 +1,9 @@
-"""The variables under which the journal has some of a job's fields.
-
-Releases up to 0.12.0 stored many fields so. A new field still needs one, because 0.12.0 cannot open
-a journal with an unknown key.
+"""The variables under which releases up to 0.13.0 stored some of a job's fields in the journal.
 
 Only stored specs have these variables. A submission may not set one, because its value would
 become a field when the journal is read, without the checks that the field itself gets.
 """
 
-RETRIES_VARIABLE = "JOB_RETRIES_FOR_ESNODE"
 FIELD_VARIABLES = {
     "JOB_SHARED_FOR_ESNODE": "devices.shared",
     "JOB_CHECKPOINT_PATH_FOR_ESNODE": "checkpoint.path",
@@ -23,6 +19,6 @@ FIELD_VARIABLES = {
     "JOB_AFTER_FOR_ESNODE": "after",
     "JOB_AFTER_ANY_FOR_ESNODE": "after_any",
     "JOB_AT_MOST_FOR_ESNODE": "at_most",
-    RETRIES_VARIABLE: "retries",
+    "JOB_RETRIES_FOR_ESNODE": "retries",
 }
 """The path of each variable's field."""

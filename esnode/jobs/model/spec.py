@@ -433,7 +433,6 @@ class JobSpec:
         values.whole_between(0, 100),
         "Queue the job again if it fails, at most N times in all. Each retry lowers the value.",
         0,
-        since=(0, 13),
     )
 
     unknown_fields: tuple[tuple[str, str], ...] = ()

@@ -21,7 +21,6 @@ RESERVED = ("CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVI
 WORDS_MAX = 1000
 WORD_CHARACTERS_MAX = 32_000
 PREDECESSORS_MAX = 1000
-"""After a rollback, 0.12.0 stores their IDs in one variable, of at most `WORD_CHARACTERS_MAX`."""
 
 
 def parse_name(value: object) -> str:

@@ -46,8 +46,8 @@ from esnode.jobs.model.records import (
     TimeLimitChanged,
 )
 from esnode.jobs.model.spec import PRIORITY_MAX
-from esnode.jobs.model.spec_parser import SpecRefused
-from esnode.jobs.model.stored_spec import decode_stored_spec, stored_document, stored_spec_of
+from esnode.jobs.model.spec_parser import SpecRefused, document_of
+from esnode.jobs.model.stored_spec import decode_stored_spec, stored_spec_of
 from esnode.jobs.model.stored_spec import encode_stored_spec as encode_stored_spec
 from esnode.jobs.model.submitted_files import with_file_variables
 from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX
@@ -477,7 +477,7 @@ def _added(before: float | None, more: float | None) -> float | None:
 def state_of(job: Job) -> str:
     """Serialize a job's whole state."""
     document = asdict(replace(job, spec=None))
-    document["spec"] = None if job.spec is None else stored_document(job.spec)
+    document["spec"] = None if job.spec is None else document_of(job.spec)
     return json.dumps(document, separators=(",", ":"))
 
 

@@ -5,25 +5,16 @@ from typing import Any
 
 from cluster.base.structs import replace
 from esnode.base.inputs.errors import BadValue
-from esnode.jobs.model.field_variables import FIELD_VARIABLES, RETRIES_VARIABLE
+from esnode.jobs.model.field_variables import FIELD_VARIABLES
 from esnode.jobs.model.job import InvalidJobTransition
 from esnode.jobs.model.spec import KEYS, JobSpec, SpecKey
 from esnode.jobs.model.spec_parser import SpecRefused, document_of, plain_value, spec_of
 from esnode.jobs.model.variables import shared_environment
-from esnode.model.documents.job_spec import SpecDocument
 
 
 def encode_stored_spec(spec: JobSpec) -> str:
     """Encode a spec for the journal."""
-    return json.dumps(stored_document(spec), separators=(",", ":"))
-
-
-def stored_document(spec: JobSpec) -> SpecDocument:
-    """Return a spec's document in a form that the oldest supported release can open."""
-    if spec.retries:
-        environment = (*spec.environment, (RETRIES_VARIABLE, str(spec.retries)))
-        spec = replace(spec, retries=0, environment=environment)
-    return document_of(spec)
+    return json.dumps(document_of(spec), separators=(",", ":"))
 
 
 def decode_stored_spec(text: str) -> JobSpec:
@@ -62,7 +53,7 @@ def _restore_field(spec: JobSpec, variable: str, key: SpecKey) -> JobSpec:
 
 
 def _variable_text(key: SpecKey, value: Any) -> str | None:
-    """Return how a release up to 0.12.0 wrote a value as a variable; None if it never did."""
+    """Return how a release up to 0.13.0 wrote a value as a variable; None if it never did."""
     if value == key.default or (key.path == "checkpoint.path" and not value.startswith("/")):
         return None
     plain = plain_value(key, value)

@@ -518,7 +518,7 @@ class FoundJob(JobRecord):
 REMOVED_NODE = "the node is down or was removed"
 """The `trouble` of a node that is no longer a member, in a job list and in a job query.
 
-Clients compare this string, and agents of 0.12.0 send it, so it must not change.
+Clients compare this string, so it must not change.
 """
 
 

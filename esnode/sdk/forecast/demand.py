@@ -514,12 +514,11 @@ def meter_line(node: Node) -> MeterLine | None:
     present_watts = node.power["cap"].get("draw_watts") or node.machine.draw_watts
     gpu_watts = sum(gpu.draw_watts for gpu in node.gpus)
 
-    # A node that follows the rack's meter reports a slope. Draw the line through its present draw.
+    # A node that follows the rack's meter reports its own line.
     meter = node.power.get("node_meter")
     if meter and (slope := meter.get("rack_meter_slope")):
-        # The reported draw trusts the meter's first readings, but 0.12.0 reports no base.
-        if "base_watts" in meter:
-            present_watts = meter["base_watts"] + slope * gpu_watts
+        # The reported draw trusts the meter's first readings, and the base does not.
+        present_watts = meter["base_watts"] + slope * gpu_watts
         # The node never counts more than its devices' draw plus the whole reserve.
         room_watts = node.highest_watts - present_watts
         if (rise_watts := node.highest_gpu_watts - gpu_watts) > 0:

@@ -29,8 +29,7 @@ class JobBatchPlan(Plan):
             more = list(_batch_after(first, waiting[1:BATCH_JOBS_MAX]))
             document = first.submit(run.session.endpoint, more)
             run.document = run.once("first job", partial(dict, document))
-            # An agent of 0.12.0 takes only the first job of a request.
-            self.submitted_ids.extend((first.job_id, *(document.get("more_ids") or ())))
+            self.submitted_ids.extend((first.job_id, *(document["more_ids"] or ())))
         run.job_id = self.jobs[0].job_id
         return True
 

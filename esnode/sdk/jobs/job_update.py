@@ -4,14 +4,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from esnode.client import AgentRefused
 from esnode.client.routes import fetch
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.spec_parser import SpecRefused, spec_of
 from esnode.jobs.model.updates import updated_spec
 from esnode.model.documents.jobs import JobDocument
 from esnode.model.routes.jobs import UPDATE_JOB
-from esnode.model.uncoded_text import is_unknown_forwarded_route
 from esnode.sdk.base.errors import InvalidRequest, Rejected
 from esnode.sdk.base.plan import Plan, Run
 from esnode.sdk.jobs.found_jobs import LocatedJob
@@ -34,13 +32,7 @@ class UpdatePlan(Plan):
 
     def _send(self) -> JobDocument:
         body = {"changes": dict(self.changes), "restart": self.restart}
-        try:
-            return fetch(self.job.owner.endpoint, UPDATE_JOB, self.job.id, body=body)
-        except AgentRefused as refused:
-            is_unknown_route = refused.status == 404 and refused.code != "no-such-job"
-            if is_unknown_route or is_unknown_forwarded_route(str(refused)):
-                raise Rejected("the job's agent needs an upgrade to 0.13.0 for an update") from None
-            raise
+        return fetch(self.job.owner.endpoint, UPDATE_JOB, self.job.id, body=body)
 
 
 def present_spec(job: LocatedJob) -> JobSpec:

@@ -1,4 +1,4 @@
-"""Builds specs with the fields that releases up to 0.12.0 stored as variables."""
+"""Builds specs with the fields that releases up to 0.13.0 stored as variables."""
 
 from cluster.base.structs import replace
 from esnode.jobs.model.field_variables import FIELD_VARIABLES

@@ -132,7 +132,7 @@ class ListedJob:
     attempt: Annotated[int | None, _COUNT] = None
     """The number of starts on all nodes; None before the second start."""
     run_seconds: Annotated[int | None, joined(_COUNT)] = None
-    """The total run time of an ended job. Agents of 0.12.0 send it only after several attempts."""
+    """The total run time of an ended job."""
     shared_mebibytes: Annotated[int | None, _COUNT] = None
     """The GPU memory that a shared job has declared."""
     address: Annotated[str, text(300)] = ""

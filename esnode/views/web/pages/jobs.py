@@ -48,8 +48,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         return [shown_by_key[key] for key in keys if key in shown_by_key][:_JOBS_MAX]
 
     more_waiting, more_ended = scene.unlisted_counts()
-    # An agent of 0.12.0 counts all users' jobs, and only as a whole.
-    more_ended *= not (address.user or address.show == "failed")
+    more_ended *= address.show != "failed"  # the nodes do not count their failed jobs apart
     return {
         "is_cut": bool(more_waiting or more_ended),
         "more_counts": more_counts,

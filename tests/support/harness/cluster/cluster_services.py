@@ -19,7 +19,7 @@ from esnode.config.values import Address
 from esnode.federation.service import ClusterService
 from tests.support.harness.cluster.hosts import Cluster, unix_seconds
 
-STATE = NodeState(agent_version="0.12.0", power_draw_watts=500.0, power_draw_age_seconds=0.0)
+STATE = NodeState(agent_version="0.13.0", power_draw_watts=500.0, power_draw_age_seconds=0.0)
 
 
 def token_of(
@@ -51,7 +51,7 @@ def token_of(
 async def agent(folder: Path, *, port: int = 0) -> AsyncIterator[ClusterService]:
     os.makedirs(folder, exist_ok=True)
     config = replace(Config(), cluster_bind=Address("127.0.0.1", port))
-    cluster_service = ClusterService(state_folder=folder, config=config, agent_version="0.12.0")
+    cluster_service = ClusterService(state_folder=folder, config=config, agent_version="0.13.0")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(cluster_service.run)
         nursery.start_soon(send_forever, cluster_service)

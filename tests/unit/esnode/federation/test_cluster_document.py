@@ -45,7 +45,7 @@ def test_healthy_cluster_has_correct_totals_and_no_warnings() -> None:
     cluster = document["cluster"]
     assert cluster["state"] == "healthy"
     assert cluster["nodes"]["total"] == 2
-    assert cluster["versions"] == {"0.12.0": 2}
+    assert cluster["versions"] == {"0.13.0": 2}
     assert cluster["power"]["draw_watts"] == {
         "value": 1600.0,
         "age_seconds": 1.5,
@@ -142,7 +142,7 @@ def test_unresponsive_rack_is_shown_from_its_gossiped_summary() -> None:
     assert rack["speaker"] == "n3"
     assert rack["power"]["draw_watts"]["value"] == 5000.0
     assert rack["power"]["draw_watts"]["age_seconds"] == 5.0
-    assert document["cluster"]["versions"] == {"0.1.0": 1, "0.12.0": 1}
+    assert document["cluster"]["versions"] == {"0.1.0": 1, "0.13.0": 1}
 
 
 def test_newer_gossiped_summary_replaces_stale_rack_detail() -> None:

@@ -145,7 +145,7 @@ def test_gpu_that_cannot_reach_its_lowest_limit_gets_the_same_watts_from_a_cap(l
     assert demand.lowest_watts - demand.gpus[0].lowest_watts == 800
 
 
-@pytest.mark.parametrize(("version", "may_burst"), [("0.11.0", False), ("0.12.0", True)])
+@pytest.mark.parametrize(("version", "may_burst"), [("0.12.0", False), ("0.13.0", True)])
 def test_forecast_expects_no_joint_bursts_from_an_agent_without_pooling(version, may_burst):
     gpu = {"kind": "gpu", "device": "gpu", "draw_watts": 700, "held_by": "vendor"}
     gpu |= {"minimum_watts": 200, "maximum_watts": 700}

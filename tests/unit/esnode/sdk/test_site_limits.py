@@ -21,7 +21,7 @@ class Site:
 
     def __init__(self, machine, server, session):
         self.machine, self.server, self.session = machine, server, session
-        self.grade, self.version = "A", "0.12.0"
+        self.grade, self.version = "A", "0.13.0"
         self.nodes = cluster_nodes(7)
         for number, node in enumerate(self.nodes, 1):
             node["rack"] = f"r{number}" if number > 4 else "r01"
@@ -112,7 +112,7 @@ def test_summaries_give_the_same_result_without_reading_every_rack(site, options
         ({"floor_watts": 900}, {}, "row:a --to 1900W"),
         ({"slot": "u{}"}, {}, "--all --reduce 10%"),
         ({"numbers": (6, 7)}, {}, "site --reduce 10%"),
-        ({}, {"version": "0.11.0"}, "site --reduce 10%"),
+        ({}, {"version": "0.12.0"}, "site --reduce 10%"),
         ({}, {"grade": "B"}, "row:a --to 1990W --mean"),
         ({}, {}, "site --reduce 10% --dry-run"),
     ],

@@ -12,9 +12,7 @@ from esnode.model.routes.jobs import FIND_JOBS
 from esnode.sdk.base.errors import InvalidRequest, NotAllowed, Rejected, Unreachable
 from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.job_control import plan_stop
-from esnode.sdk.jobs.job_search import locate_job
 from esnode.sdk.jobs.job_selection import select_jobs
-from esnode.sdk.jobs.job_update import UpdatePlan
 from tests.support.fakes.agent_api import found_jobs
 
 
@@ -133,17 +131,3 @@ def test_a_mistyped_range_is_refused_and_selects_no_other_runs(cluster, brackets
 def test_a_command_for_one_job_says_that_it_takes_no_pattern(cluster):
     with pytest.raises(Rejected, match="is a pattern"):
         plan_stop(cluster("ada running n1"), "tr*", "end", "")
-
-
-def test_an_update_on_an_older_peer_asks_for_an_upgrade(cluster, monkeypatch):
-    session = cluster("ada ended n1")
-    plan = UpdatePlan(steps=(), job=locate_job(session, "train"), changes={}, restart=False)
-
-    def refuse(*_, **__):
-        text = "Only requests about one job can be forwarded."
-        raise client.AgentForbids(text, status=403, code="not-allowed")
-
-    monkeypatch.setattr(client, "request_document", refuse)
-
-    with pytest.raises(Rejected, match="needs an upgrade"):
-        plan._send()

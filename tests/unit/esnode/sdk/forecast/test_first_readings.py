@@ -126,12 +126,3 @@ def test_first_reading_above_the_reserve_is_not_lowered():
 
     expected_ratio = inlet_watts(BUSY_WATTS, 2000) / inlet_watts(BUSY_WATTS)
     assert previewed_ratio(*first) == pytest.approx(expected_ratio, abs=0.01)
-
-
-def test_agent_that_reports_no_base_is_previewed_from_its_reported_draw():
-    document = {
-        "cap": {"draw_watts": inlet_watts(BUSY_WATTS)},
-        "node_meter": {"rack_meter_slope": 1.2},
-    }
-
-    assert previewed_ratio(BUSY_WATTS, document) == pytest.approx(1)

@@ -745,7 +745,7 @@ async def test_unsupported_peer_holds_a_backup_only_if_no_other_can(
 ):
     async with cluster(tmp_path) as (owner, *_):
         for node in map(owner.nodes.get, old):
-            node.peer = replace(node.peer, why_unsupported="its agent is older than 0.12.0")
+            node.peer = replace(node.peer, why_unsupported="its agent is older than 0.13.0")
         owner.put(job())
         await trio.sleep(10)
 
