@@ -8,7 +8,7 @@ import signal
 import sys
 from typing import TYPE_CHECKING, NoReturn
 
-from . import process_reports, saved_training
+from . import process_reports, process_tree, saved_training
 from .formats import EXIT_CODE
 
 if TYPE_CHECKING:
@@ -23,6 +23,8 @@ def leave(stop_request: Path | None = None) -> NoReturn:
     """
     with contextlib.suppress(Exception):
         _kill_workers()
+    with contextlib.suppress(Exception):
+        _kill_fork_server()
     for stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__):
         with contextlib.suppress(Exception):
             if stream is not None:
@@ -42,3 +44,11 @@ def _kill_workers() -> None:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # PyTorch's handler raises an error
     for worker in multiprocessing.active_children():
         worker.kill()
+
+
+def _kill_fork_server() -> None:
+    """The server has imported the script, and would run its `atexit` code after this process."""
+    module = sys.modules.get("multiprocessing.forkserver")
+    pid = module and module._forkserver._forkserver_pid
+    if pid and process_tree.parent_of(pid) == os.getpid():
+        os.kill(pid, signal.SIGKILL)

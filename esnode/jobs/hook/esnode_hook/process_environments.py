@@ -1,4 +1,4 @@
-"""Reads the environments of other processes, without blocking on a process that hangs."""
+"""Reads other processes' environments and command lines, without blocking on one that hangs."""
 
 from __future__ import annotations
 
@@ -56,6 +56,10 @@ def environment_of(pid: int | str, proc: str = "/proc") -> bytes:
     return b""
 
 
+def _command_line_of(pid: int, proc: str) -> bytes:
+    return _read_at_once(f"{proc}/{pid}/cmdline")
+
+
 def _read_at_once(path: str) -> bytes:
     """Read a file in one call, because an exec between two reads looks like EOF."""
     size = ENVIRONMENT_BYTES
@@ -88,6 +92,16 @@ class EnvironmentReader:
         self, pids: Iterable[int], proc: str = "/proc"
     ) -> tuple[dict[int, bytes | OSError], ProcessSet]:
         """Return each pid's environment or error, and the hung processes skipped in this call."""
+        return self._read(pids, proc, environment_of)
+
+    def command_lines(self, pids: Iterable[int]) -> dict[int, bytes]:
+        """Return the command lines that can be read. They take the same lock as environments."""
+        answers, _ = self._read(pids, "/proc", _command_line_of)
+        return {pid: answer for pid, answer in answers.items() if isinstance(answer, bytes)}
+
+    def _read(
+        self, pids: Iterable[int], proc: str, read_one: Callable[[int, str], bytes]
+    ) -> tuple[dict[int, bytes | OSError], ProcessSet]:
         with self._lock:
             silent = self._silent.copy()
             for pid, ticks in silent.copy().items():
@@ -95,7 +109,7 @@ class EnvironmentReader:
                     del silent[pid]
                     self._silent.pop(pid, None)
             asked = dict.fromkeys(pids)
-            answers = self._answers([pid for pid in asked if pid not in silent], proc)
+            answers = self._answers([pid for pid in asked if pid not in silent], proc, read_one)
             left_out = {
                 pid: silent.get(pid) or start_ticks(pid, proc)
                 for pid in asked
@@ -103,8 +117,10 @@ class EnvironmentReader:
             }
             return answers, {pid: ticks for pid, ticks in left_out.items() if ticks}
 
-    def _answers(self, pids: list[int], proc: str) -> dict[int, bytes | OSError]:
-        """Read environments until done, or until no progress is made for `SILENT_SECONDS`."""
+    def _answers(
+        self, pids: list[int], proc: str, read_one: Callable[[int, str], bytes]
+    ) -> dict[int, bytes | OSError]:
+        """Read until done, or until no progress is made for `SILENT_SECONDS`."""
         answers: dict[int, bytes | OSError] = {}
         unread = iter(pids)
         in_flight = set[int]()
@@ -124,7 +140,7 @@ class EnvironmentReader:
                         return
                     in_flight.add(pid)
                 try:
-                    answer: bytes | OSError = environment_of(pid, proc)
+                    answer: bytes | OSError = read_one(pid, proc)
                 except OSError as error:
                     answer = error
                 with lock:

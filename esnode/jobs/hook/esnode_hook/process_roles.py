@@ -7,14 +7,18 @@ training* has saved through the hook, and waits for its stop signal.
 
 A signal handler does not show a process's role: `uv` relays every signal, `torchrun` ends its
 ranks' process groups, and a DataLoader worker's exit raises an error in its trainer. Only files
-that cannot block are read, apart from environments, which have their own timeout.
+that cannot block are read, apart from environments and command lines, which have a timeout.
 """
 
 from __future__ import annotations
 
+import functools
 import os
 import signal
 from typing import TYPE_CHECKING, NamedTuple
+
+from .process_tree import is_fork
+from .python_helpers import FORK_SERVER, RESOURCE_TRACKER, SPAWNED, helper_kind
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -31,6 +35,8 @@ _LAUNCHERS = (
 _LOG_FILTERS = ("tee", "cat", "ts", "grep", "sed", "awk", "logger", "gzip")
 _WORKERS = ("pt_data_worker", "torch_shm_manag", "wandb-core")
 """Process names, which the kernel cuts to 15 characters."""
+_PROCESS_GROUP_THREADS = ("pt_nccl_", "pt_gloo_")
+"""How PyTorch names the threads of a process group, which a launcher does not join."""
 _FILE_SYSTEMS = (
     "squashfuse", "squashfuse_ll", "fuse-overlayfs", "fuse2fs", "gocryptfs", "fusermount",
     "fusermount3",
@@ -136,8 +142,13 @@ class ProcessRoles:
         return SAVED_TRAINING_NAME in names
 
     def signal_to_stop(self, pid: int, stop_signal: int) -> int:
-        """Return the stop signal, or its substitute for a process that needs one."""
+        """Return the stop signal, or its substitute for a process that needs one; 0 for none."""
         process = self._processes.get(pid)
+        helper = self._helpers.get(pid)
+        if helper == RESOURCE_TRACKER:
+            return 0  # it cleans up and exits after its program, but SIGUSR1 would end it before
+        if helper == FORK_SERVER and self.catches(pid, stop_signal):
+            return signal.SIGKILL  # the script's handler would save the state before the training
         if process is not None and process.name == "make" and stop_signal == signal.SIGUSR1:
             return signal.SIGTERM  # make would only switch its debug output on
         if process is None or not process.has_relay:
@@ -185,22 +196,26 @@ class ProcessRoles:
             return True
         if not process.is_python:
             return False
+        if self._helpers.get(pid) in (FORK_SERVER, RESOURCE_TRACKER):
+            return True
         # Before PyTorch 2.4, only these handlers mark a DataLoader worker. faulthandler adds ABRT.
-        if process.catches(signal.SIGBUS, signal.SIGSEGV, signal.SIGFPE, signal.SIGTERM):
-            return not process.catches(signal.SIGABRT)
-        # multiprocessing's fork server, whose workers exit with it.
-        children = self._children[pid]
-        ignores_interrupt = process.ignores(signal.SIGINT)
-        is_server = bool(children and ignores_interrupt) and not process.catches(signal.SIGTERM)
-        return is_server and all(map(self.is_worker, children))
+        has_handlers = process.catches(signal.SIGBUS, signal.SIGSEGV, signal.SIGFPE, signal.SIGTERM)
+        return has_handlers and not process.catches(signal.SIGABRT)
+
+    def is_copy(self, pid: int) -> bool:
+        """Whether the process only has its parent's handlers and variables, as a pool's worker has.
+
+        A fork inherits them. A spawned child imports its parent's script, but may be a rank.
+        """
+        return is_fork(pid) or (self._helpers.get(pid) == SPAWNED and not _is_rank(pid))
 
     def is_launcher(self, pid: int) -> bool:
         """Whether the process only starts other programs, and passes signals on to them."""
         process = self._processes.get(pid)
         if process is None or process.is_shell:
             return False
-        programs = [child for child in self._children[pid] if not self.is_worker(child)]
-        if not programs:
+        programs = [child for child in self._started_by(pid) if not self.is_worker(child)]
+        if not programs or self.is_worker(pid):
             return False
         if process.name in _LAUNCHERS:
             return True
@@ -244,9 +259,29 @@ class ProcessRoles:
             parent = self._processes[parent].parent
         return ancestors
 
+    @functools.cached_property
+    def _helpers(self) -> dict[int, str | None]:
+        """Which helper of `multiprocessing` each Python is, if any."""
+        pythons = (pid for pid, process in self._processes.items() if process.is_python)
+        lines = self._environments.command_lines(pid for pid in pythons if not is_fork(pid))
+        return {pid: helper_kind(pid, line) for pid, line in lines.items()}
+
+    def _started_by(self, pid: int) -> list[int]:
+        """Return the process's children, and those that its fork server has started for it."""
+        servers = [
+            child for child in self._children[pid] if self._helpers.get(child) == FORK_SERVER
+        ]
+        return [child for parent in (pid, *servers) for child in self._children[parent]]
+
     def _starts_first_rank(self, pid: int, children: list[int]) -> bool:
-        """A trainer that starts further ranks, as Lightning does, is the first rank itself."""
-        answers, _ = self._environments.read([pid, *children])
+        """A trainer that starts further ranks, as Lightning does, is the first rank itself.
+
+        /proc does not show the rank that it has given itself, except in the children that follow.
+        """
+        if _is_rank(pid):
+            return False
+        programs = [child for child in children if not self.is_copy(child)]
+        answers, _ = self._environments.read([pid, *programs])
         first_ranks = {
             reader
             for reader, environment in answers.items()
@@ -268,7 +303,16 @@ def is_saved_training(pid: int) -> bool:
     return _name(pid) == SAVED_TRAINING_NAME
 
 
-def _name(pid: int) -> str:
+def _is_rank(pid: int) -> bool:
+    """Return whether a process has joined a process group of `torch.distributed`."""
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+    except OSError:
+        return False
+    return any(_name(f"{pid}/task/{one}").startswith(_PROCESS_GROUP_THREADS) for one in threads)
+
+
+def _name(pid: int | str) -> str:
     try:
         with open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as file:
             return file.read().strip()

@@ -17,6 +17,7 @@ import threading
 import time
 
 from .import_watcher import after_import
+from .python_helpers import FORK_SERVER, helper_kind
 
 TYPE_CHECKING = False  # importing `typing` would slow the start of every Python of the job
 if TYPE_CHECKING:
@@ -47,6 +48,7 @@ class _Shield:
         self._has_handled_warning = False
         self._deciding: set[int] = set()
         self._masks = threading.local()
+        self._fork_server_pid = os.getpid() if _is_fork_server() else None
 
     def install(self) -> None:
         for number in (signal.SIGTERM, signal.SIGUSR1):
@@ -74,6 +76,8 @@ class _Shield:
         return self._handlers.get(signalnum, self._get_handler(signalnum))
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        if os.getpid() == self._fork_server_pid:
+            return  # the script's handler would save the state before the training
         if number in self._deciding:
             return  # the launcher has repeated the scheduler's signal
         self._deciding.add(number)
@@ -130,6 +134,14 @@ class _Shield:
             self.signal(signal.SIGTERM, lambda *_: os._exit(0))  # as PyTorch's, for the parent
 
         module._set_worker_signal_handlers = set_worker_signal_handlers
+
+
+def _is_fork_server() -> bool:
+    try:
+        with open("/proc/self/cmdline", "rb") as file:
+            return helper_kind(os.getpid(), file.read()) == FORK_SERVER
+    except OSError:
+        return False
 
 
 def _discard_output_without_reader() -> None:

@@ -10,8 +10,6 @@ from __future__ import annotations
 import signal
 from typing import TYPE_CHECKING, NamedTuple
 
-from .process_tree import is_fork
-
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -36,11 +34,13 @@ class StopOrder(NamedTuple):
 def order_in_job(roles: ProcessRoles, number: int) -> StopOrder:
     """Order the stop of an esnode job, whose wrappers need not pass the signal on.
 
-    So a program that handles the signal gets it at once even below another such program. A fork
-    does not, because it has usually just inherited the handler.
+    So a program that handles the signal gets it at once even below another such program. A copy
+    of that program does not, because it would usually save an earlier state over the new one.
     """
     handlers = set(roles.savers(number))
-    savers = {pid for pid in handlers if not is_fork(pid) or handlers.isdisjoint(roles.above(pid))}
+    savers = {
+        pid for pid in handlers if handlers.isdisjoint(roles.above(pid)) or not roles.is_copy(pid)
+    }
     owners = {}
     for pid in roles.pids:
         owner = next((above for above in roles.above(pid) if above in savers), None)

@@ -109,8 +109,8 @@ class StopSequence:
     def _signal(self, processes: ProcessSet, roles: ProcessRoles) -> None:
         for pid, ticks in processes.items():
             # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
-            if not is_log_filter(pid):
-                self._send({pid: ticks}, roles.signal_to_stop(pid, self.number))
+            if not is_log_filter(pid) and (number := roles.signal_to_stop(pid, self.number)):
+                self._send({pid: ticks}, number)
         if self._has_terminal:  # an interactive shell ignores SIGTERM, but not a logout
             self._send(self._among(filter(roles.is_interactive_shell, processes)), signal.SIGHUP)
         # Children come first, so that no shell sees its child as suspended.

@@ -14,6 +14,7 @@ import psutil
 
 from esnode.jobs.hook.installation import install
 from tests.support.harness.agent.agents import wait_until
+from tests.support.harness.jobs.job_processes import bench
 
 TRAINING = """
 import itertools, os, pathlib, signal, sys, time
@@ -113,3 +114,27 @@ def under_esnode_instrument(folder, wrapper, style="hook", **variables):
             with contextlib.suppress(psutil.Error):
                 for child in psutil.Process(process.pid).children(recursive=True):
                     child.kill()
+
+
+def _stop_in_job(folder, command):
+    with bench(folder / "jobs") as jobs:
+        job = jobs.bash(command, workdir=str(folder), stop={"grace": "280s"})
+        jobs.wait_for_output(job, "training")
+        jobs.adapter.stop(job)
+        jobs.wait_for_end(job, seconds=100)
+
+
+def _stop_under_scheduler(folder, command, variables):
+    with under_esnode_instrument(folder, command, **variables) as process:
+        process.terminate()
+        process.communicate(timeout=100)
+
+
+STOPPERS = {
+    "job": _stop_in_job,
+    "pod": lambda folder, command: _stop_under_scheduler(folder, command, POD),
+    "slurm": lambda folder, command: _stop_under_scheduler(
+        folder, command, slurm_variables(folder, DEFAULT_SLURM)
+    ),
+}
+"""Functions that run a shell's command in a folder, and stop it once it has printed `training`."""
