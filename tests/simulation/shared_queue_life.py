@@ -7,6 +7,7 @@ because it permanently replaces the clock, threads and network.
 import re
 import sys
 
+from esnode.model.job_states import Phase
 from simulations.life import operations
 from simulations.life.cluster import Cluster
 from simulations.life.hardware import CHECKPOINT_FOLDER
@@ -278,6 +279,67 @@ def update_of_a_job_that_never_has_a_backup_does_not_warn(folder):
     assert "warning" not in queue.run("n2", "job update step -- true step new").output
 
 
+class Reclaim(Queue):
+    """A job has moved from n1 to n2, and waits there."""
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        self.fill("n3")
+        self.submit("n1", "step", f"--gpus 1 {SAVING}")
+        self.sleep(5)
+        self.run("n1", "job migrate step --to n2")
+        self.sleep(20)
+        self.run("n2", "job stop step")
+        self.sleep(10)
+
+    def update(self, options=""):
+        self.run("n2", f"job update step {options} -- true step new")
+        self.sleep(5)
+
+    def reclaim(self):
+        self.sleep(20)
+        return self.life.sign(self.life.servers["n1"], "job reclaim step --powered-off n2 --yes")
+
+    def assert_is_refused(self):
+        done = self.reclaim()
+        assert done.exit_code == 1, done.output
+        assert "was updated after it left this node" in " ".join(done.output.split())
+        assert not self.life.servers["n1"].agent.work.job_table.held(Phase.QUEUED, Phase.ENDED)
+
+
+def reclaim_takes_the_updated_command(folder):
+    queue = Reclaim(folder)
+    queue.update()
+    queue.lose("n2")
+
+    assert queue.reclaim().exit_code == 0
+    queue.run("n1", "job resume step")
+    queue.sleep(10)
+    assert queue.commands_of("step")[-1] == "true step new"
+
+
+def reclaim_is_refused_on_a_node_that_cannot_run_the_update(folder):
+    queue = Reclaim(folder)
+    queue.update("--gpus 2 --force")
+    queue.lose("n2")
+
+    queue.assert_is_refused()
+
+
+def reclaim_is_refused_on_a_node_that_missed_the_update(folder):
+    queue = Reclaim(folder)
+    operations.down(queue.life, "n1", "stop")
+    queue.update()
+    queue.lose("n2")
+    operations.up(queue.life, "n1")
+
+    queue.assert_is_refused()
+    queue.recover("n2", "n1")
+    queue.run("n1", "job resume step")
+    queue.sleep(30)
+    assert queue.commands_of("step")[-1] == "true step new"
+
+
 SCENARIOS = (
     freed_room_goes_to_an_urgent_job_of_another_node,
     freed_room_goes_to_the_jobs_of_a_drained_node,
@@ -294,6 +356,9 @@ SCENARIOS = (
     update_of_a_job_that_never_has_a_backup_does_not_warn,
     holder_that_returns_drops_the_superseded_command,
     holder_drops_the_superseded_command_after_a_restart_of_the_jobs_agent,
+    reclaim_takes_the_updated_command,
+    reclaim_is_refused_on_a_node_that_cannot_run_the_update,
+    reclaim_is_refused_on_a_node_that_missed_the_update,
 )
 
 if __name__ == "__main__":

@@ -146,6 +146,8 @@ class JobWhereabouts(TypedDict):
     phase: str
     epoch: int
     is_spec_known: bool
+    is_spec_outdated: NotRequired[bool]
+    """The job was updated on another node, and this node has only the superseded spec."""
     node: str | None
     to_node: str | None
     to_name: str | None

@@ -122,6 +122,12 @@ def _check_owners_off(document: JobWhereabouts, off: tuple[str, ...]) -> set[str
     """
     if document["phase"] not in SENT_PHASES:
         raise Rejected(f"this node has the job: it is {document['phase']} here")
+    if document.get("is_spec_outdated"):
+        raise Rejected(
+            "cannot reclaim the job: it was updated after it left this node, which has only the "
+            "superseded spec. If its node is off, `esnode cluster recover` moves the job to a node "
+            "that has the update, or says why none can run it"
+        )
     if not document["is_spec_known"]:
         raise Rejected("cannot reclaim the job: this node does not have its spec")
     others = document["others"]

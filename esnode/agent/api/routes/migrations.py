@@ -268,7 +268,10 @@ def add_migration_controls(
         job = workloads.find(id_of(request.path_params["job"]))
         records = await job_service.ownership.whereabouts(job.id)
         local_node = job_service.peers.own()
-        return describe_whereabouts(job, local_node, records, job_service.peers)
+        is_outdated = await job_service.recovery.has_missed_update(job, records)
+        return describe_whereabouts(
+            job, local_node, records, job_service.peers, is_spec_outdated=is_outdated
+        )
 
     @app.serve(JOB_TRACE)
     async def job_trace(request: Request) -> JobTrace:

@@ -167,6 +167,8 @@ def describe_whereabouts(
     own: PeerNode | None,
     known: Mapping[NodeId, PeerJobRecord | str],
     peers: PeerAccess,
+    *,
+    is_spec_outdated: bool,
 ) -> JobWhereabouts:
     """Describe every node's record of a job."""
     return {
@@ -175,7 +177,8 @@ def describe_whereabouts(
         "name": job.name,
         "phase": str(job.phase),
         "epoch": job.epoch,
-        "is_spec_known": job.spec is not None,
+        "is_spec_known": job.spec is not None and not is_spec_outdated,
+        "is_spec_outdated": is_spec_outdated,
         "node": None if own is None else own.node_id.hex(),
         "to_node": job.to_node or None,
         "to_name": job.to_name or None,

@@ -12,6 +12,7 @@ failed job. It is a closing record that also has a `stopped_state`, and its spec
 agents before 0.7.0 do not look. Those agents see a job that has ended, so they cannot start it.
 """
 
+from collections.abc import Iterable
 from typing import Annotated, Literal
 
 import msgspec
@@ -257,23 +258,38 @@ def restarts_by_itself(spec: JobSpec) -> bool:
     return spec.may_run_again or spec.restart_policy != "never"
 
 
+def _own_update_count(job: Job | None) -> int:
+    return 0 if job is None or job.spec is None else update_count(job.spec.environment)
+
+
+def has_missed_update(job: Job | None, backup: JobBackup | None, counts: Iterable[int]) -> bool:
+    """Return whether an update has superseded both a node's record of a job and its backup's spec.
+
+    `counts` are the update counts that other nodes report.
+    """
+    usable = max(_own_update_count(job), backup.update_count if backup and backup.work else 0)
+    return max((backup.update_count if backup else 0, *counts)) > usable
+
+
 def recovery_records(
     job: Job | None, backup: JobBackup | None, epoch: int, reason: str, now_unix_seconds: float
 ) -> list[AnyRecord]:
     """Return the journal records with which a node takes a reclaimed job at `epoch`.
 
-    `job` is the node's own record. The result is empty if the node has no spec, or has already seen
-    this epoch. A job that is unsafe to restart is taken as interrupted: it may have run. A stopped
-    job stays stopped.
+    `job` is the node's own record. The result is empty if the node has no current spec, or has
+    already seen this epoch. A job that is unsafe to restart is taken as interrupted: it may have
+    run. A stopped job stays stopped.
     """
     if any(known is not None and known.epoch >= epoch for known in (job, backup)):
         return []
     if job is not None and job.phase not in (Phase.GONE, Phase.HANDED, Phase.DECLINED):
         return []
+    if has_missed_update(job, backup, ()):
+        return []
 
-    # Take the spec from the backup if it has one, and otherwise from this node's own record.
+    # Take the spec from the backup if it has the current one, and otherwise from the own record.
     taken: Submitted | Reclaimed
-    if backup is not None and backup.work:
+    if backup is not None and backup.work and backup.update_count >= _own_update_count(job):
         try:
             work = decode_job(backup.work)
         except Malformed:

@@ -30,6 +30,7 @@ from esnode.jobs.cluster.recovery.backup_store import BackupStore, sent_backup
 from esnode.jobs.cluster.recovery.backups import (
     JobBackup,
     StoppedState,
+    has_missed_update,
     public_refusal,
     recovered_result,
     restarts_by_itself,
@@ -42,9 +43,10 @@ from esnode.jobs.migration.admission import FILES_SECONDS, JobAdmission
 from esnode.jobs.migration.job_wire import decode_job
 from esnode.jobs.model.crashes import CRASHES_MAX
 from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
 from esnode.jobs.model.spec import JobSpec
 from esnode.model.documents.migrations import JobRecoveryPlan, RecoveryJob, RecoveryMember
-from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.job_states import OWNED_PHASES, SENT_PHASES, Phase
 from esnode.model.routes.migration import RECOVERY_PLAN
 
 _EPOCHS_AHEAD = 1000
@@ -341,13 +343,32 @@ class RecoveryPlanner:
             "stranded_jobs_unknown_on": stranded.unchecked_nodes,
         }
 
+    async def has_missed_update(
+        self, job: Job, records: Mapping[NodeId, PeerJobRecord | str]
+    ) -> bool:
+        """Return whether a job that this node sent away was updated, and this node lacks that spec.
+
+        `records` has each peer's record of the job, or its error if it did not respond.
+        """
+        if job.phase not in SENT_PHASES:
+            return False
+        answers = {node: row for node, row in records.items() if not isinstance(row, str)}
+        counts = [record.update_count for record in answers.values()]
+        if all(node.hex() != job.to_node for node in answers):
+            # This node can have been down during the update, so only a peer's backup shows it.
+            peers = self.store.ownership.peers.others()
+            asked = [replace(peer, is_live=True) for peer in peers if peer.node_id in answers]
+            by_job, _ = await self._collect(asked, _Query(nodes=[job.to_node]), is_patient=True)
+            counts += (copy.backup.update_count for _, copy in by_job.get(job.id, ()))
+        return has_missed_update(job, self.store.latest(job.id), counts)
+
     async def _collect(
-        self, peers: Sequence[PeerNode], query: _Query
+        self, peers: Sequence[PeerNode], query: _Query, *, is_patient: bool = False
     ) -> tuple[dict[str, list[tuple[NodeId, HeldBackup]]], dict[NodeId, str]]:
         """Return the backups by job, and the errors of the peers that did not respond."""
         cluster = self.store.ownership.peers
         limits: dict[str, Any] = {"node_seconds": 2.0, "all_seconds": 5.0}
-        if query.is_checked:
+        if query.is_checked or is_patient:
             limits = {"node_seconds": math.inf, "all_seconds": math.inf, "concurrency": 64}
         results = await BACKUPS.ask_each(cluster, peers, query, **limits)
         if (local_node := cluster.own()) is not None:

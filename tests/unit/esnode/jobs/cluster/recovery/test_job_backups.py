@@ -26,12 +26,14 @@ from esnode.jobs.cluster.recovery.backups import (
     recovery_records,
 )
 from esnode.jobs.model.checkpoint_evidence import CheckpointEvidence
-from esnode.jobs.model.records import Result
+from esnode.jobs.model.records import Reclaimed, Result
 from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.updates import updated_spec
 from esnode.model.job_states import Phase
 from tests.support.builders.job_backups import JOB, SPEC, backup, job, stopped
 from tests.support.examples import examples
 
+UPDATED = updated_spec(SPEC, {"command": ["corrected"]})
 QUICK = settings(max_examples=examples(200), deadline=None, database=None)
 COUNTS = st.integers(0, 2**32 - 1)
 TEXTS = st.text(st.characters(categories=["L", "N", "P", "Zs"]), max_size=40)
@@ -168,12 +170,19 @@ def test_job_that_is_unsafe_to_restart_is_recovered_as_interrupted():
         pytest.param(None, backup(work=b"{"), id="damaged spec"),
         pytest.param(None, backup(epoch=1001), id="backed up at that epoch"),
         pytest.param(job(phase=Phase.GONE, epoch=1002), backup(), id="taken and passed on"),
+        pytest.param(job(phase=Phase.GONE), backup(job(UPDATED)).public(), id="updated since"),
         pytest.param(job(phase=Phase.RUNNING), backup(), id="runs here"),
         pytest.param(job(phase=Phase.ENDED), backup(), id="ended here"),
     ],
 )
 def test_reclaim_that_cannot_be_taken_yields_no_records(own, stored):
     assert recovery_records(own, stored, 1001, "", 5.0) == []
+
+
+def test_reclaim_prefers_the_nodes_own_spec_to_a_backup_from_before_its_update():
+    (record,) = recovery_records(job(UPDATED, phase=Phase.GONE), backup(), 1001, "", 5.0)
+
+    assert isinstance(record, Reclaimed)
 
 
 def test_stopped_backup_overrules_a_closing_record_unless_that_is_final():
