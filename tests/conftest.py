@@ -15,7 +15,11 @@ from hypothesis import HealthCheck, settings
 
 from tests.compat.release import LAST_RELEASE, Release, install
 
-pytest_plugins = ["tests.support.plugins.result_record", "tests.support.plugins.strict_skips"]
+pytest_plugins = [
+    "tests.support.plugins.result_record",
+    "tests.support.plugins.strict_skips",
+    "tests.support.plugins.weekly_cases",
+]
 
 SHARED_FIXTURES = Path(__file__).resolve().parents[2] / "shared" / "fixtures"
 """Recorded `/proc`, `/sys` and GPU captures. They lie beside the checkout, not in it."""

@@ -20,7 +20,8 @@ def seeds(
     every seed that has ever `failed`. `.ci/soak` adds a new one in each round.
     """
     end = first + count
-    cases = [*range(first, end), *slow_cases([*range(end, end + slow_count), *failed])]
+    cases = [*range(first, end), *slow_cases(range(end, end + slow_count))]
+    cases += [pytest.param(one, marks=[pytest.mark.slow, pytest.mark.has_failed]) for one in failed]
     if seed := os.environ.get("SOAK_SEED"):
         cases.append(pytest.param(int(seed), marks=pytest.mark.soak))
     return cases
