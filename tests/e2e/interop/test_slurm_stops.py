@@ -62,6 +62,19 @@ def test_only_linuxproc_signals_the_children_of_a_task(slurm, proctrack, tmp_pat
     assert ("signalled" in output) == (proctrack == "linuxproc")
 
 
+def test_job_finds_out_how_slurm_signals(slurm, proctrack, tmp_path):
+    """Debian's Slurm may be too old for the option, so its daemons never see it."""
+    install(tmp_path)
+    program = "from esnode_hook.slurm_signals import *; print(may_signal_every_process())"
+    question = ("srun", f"--chdir={tmp_path}", sys.executable, "-c", program)
+    assert slurm.run(*question) == str(proctrack == "linuxproc")
+
+    (tmp_path / "cgroup.conf").write_text("SignalChildrenProcesses=yes\n")
+    (tmp_path / "slurm.conf").write_text(slurm.config.read_text())
+    with_option = ("env", f"SLURM_CONF={tmp_path}/slurm.conf")
+    assert slurm.run(*question[:2], *with_option, *question[2:]) == "True"
+
+
 @pytest.mark.parametrize(("style", "stop_command"), STOPS, ids=str)
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_training_saves_and_its_script_runs_no_further_command(

@@ -45,9 +45,9 @@ stop_signals = pytest.mark.parametrize(
 )
 
 
-def script_job(folder, text, config=SLURM_SIGNALS_ALL, **variables):
+def script_job(folder, text, config=SLURM_SIGNALS_ALL, cgroup_conf=None, **variables):
     """`config` is what `scontrol` prints. An empty text means that there is no Slurm."""
-    variables |= {} if config == "" else slurm_variables(folder, config)
+    variables |= {} if config == "" else slurm_variables(folder, config, cgroup_conf)
     (folder / "run.sh").write_text(text)
     (folder / "hang.sh").write_text("echo $$ >pid; exec sleep 280")
     return under_esnode_instrument(folder, 'exec bash run.sh "$@"', **variables)
@@ -140,10 +140,12 @@ def test_exit_trap_of_an_inner_script_is_not_interrupted(tmp_path, outer, config
 
 
 @pytest.mark.parametrize(
-    "config", [None, f"{DEFAULT_SLURM}\nSignalChildrenProcesses = yes"], ids=["unknown", "option"]
+    ("config", "cgroup_conf"),
+    [(None, None), (DEFAULT_SLURM, "SignalChildrenProcesses=yes\n")],
+    ids=["unknown", "option"],
 )
-def test_script_is_shielded_if_slurm_may_signal_every_process(tmp_path, config):
-    with script_job(tmp_path, TRAP + SCRIPTS["next line"], config) as process:
+def test_script_is_shielded_if_slurm_may_signal_every_process(tmp_path, config, cgroup_conf):
+    with script_job(tmp_path, TRAP + SCRIPTS["next line"], config, cgroup_conf) as process:
         signal_as_slurm(process, signal.SIGTERM)
         process.wait(timeout=100)
 

@@ -16,18 +16,17 @@ import re
 import shlex
 import shutil
 import signal
-import subprocess
 from typing import TYPE_CHECKING
 
 from . import bash_startup, bash_traps
 from .files import read_regular_file
 from .signal_shield import PASSING_FILE, SAVING_FILE
+from .slurm_signals import may_signal_every_process
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-_SCONTROL_SECONDS = 10.0
 _SCRIPT_POSITION_MAX = 16
 """Later words of a command are taken for arguments, which may name thousands of files."""
 
@@ -62,7 +61,7 @@ def shield_code(command: Sequence[str], folder: Path) -> str:
     if "SLURM_JOB_ID" not in os.environ:
         return ""
     # In this order, only the few commands with an EXIT trap cost Slurm's controller a request.
-    if not any(map(_needs_shield, _possible_scripts(command))) or not _may_signal_every_process():
+    if not any(map(_needs_shield, _possible_scripts(command))) or not may_signal_every_process():
         return ""
     files = {"saving": SAVING_FILE, "passing": PASSING_FILE}
     note_exit = bash_startup.note_command(folder, bash_startup.EXITS)
@@ -72,22 +71,6 @@ def shield_code(command: Sequence[str], folder: Path) -> str:
         action = _ACTION.format(code=128 + number, note_exit=note_exit, **paths)
         traps.append(f"trap {shlex.quote(action)} {number.name}")
     return _SHIELD.format(launcher=os.getpid(), traps="\n".join(traps))
-
-
-def _may_signal_every_process() -> bool:
-    """Ask Slurm. Sources: cgroup.conf(5), and `proctrack_p_signal` in proctrack_cgroup.c."""
-    try:
-        config = subprocess.run(
-            ["scontrol", "show", "config"],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            timeout=_SCONTROL_SECONDS,
-            check=True,
-        ).stdout
-    except (OSError, subprocess.SubprocessError):  # as in a container without Slurm's commands
-        return True
-    uses_cgroup = re.search(rb"(?m)^ProctrackType\s*=\s*proctrack/cgroup\b", config)
-    return not uses_cgroup or bool(re.search(rb"(?mi)^SignalChildrenProcesses\s*=\s*yes", config))
 
 
 def _needs_shield(script: str) -> bool:

@@ -87,14 +87,20 @@ def is_held(pid, style):
     return "esnode-saved" in names and not is_suspended(pid)
 
 
-def slurm_variables(folder, config):
+def slurm_variables(folder, config, cgroup_conf=None):
     """Return the variables of a Slurm job whose `scontrol` prints this configuration, or fails."""
+    slurm_conf = folder / "slurm" / "slurm.conf"
+    slurm_conf.parent.mkdir()
+    slurm_conf.touch()
+    if cgroup_conf is not None:
+        slurm_conf.with_name("cgroup.conf").write_text(cgroup_conf)
     scontrol = folder / "programs" / "scontrol"
     scontrol.parent.mkdir()
     answer = "exit 1" if config is None else f"echo '{config}'"
     scontrol.write_text(f"#!/bin/sh\ntouch {folder}/asked; {answer}\n")
     scontrol.chmod(0o755)
-    return {"SLURM_JOB_ID": "7", "PATH": f"{scontrol.parent}:{os.defpath}"}
+    path = f"{scontrol.parent}:{os.defpath}"
+    return {"SLURM_JOB_ID": "7", "SLURM_CONF": str(slurm_conf), "PATH": path}
 
 
 @contextlib.contextmanager
