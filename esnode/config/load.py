@@ -17,6 +17,7 @@ from cluster.base.structs import dataclass, replace
 from esnode.base.inputs.documents import BadSyntax, parse_toml
 from esnode.base.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_errors, shortened
 from esnode.base.inputs.files import read_file
+from esnode.base.inputs.scalars import as_json_value
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.schema import Key, Parser
@@ -92,7 +93,7 @@ class LoadedConfig:
     warnings: tuple[str, ...] = ()
     """One line for each ``ESNODE_*`` variable that was ignored."""
     written: Mapping[str, object] = field(default_factory=dict, repr=False)
-    """The unparsed value of each setting that is set. As `flags`, they give the same `config`."""
+    """The unparsed values that are set, as JSON types. As `flags`, they give the same settings."""
     problems: tuple[str, ...] = ()
     """The mistakes because of which these settings stand in for the configured ones."""
 
@@ -208,7 +209,7 @@ def _merge(
             errors[origin.source].append(f"{label}: {_display_value(KEYS[name], raw)} {error}")
         else:
             origins[name] = origin
-            chosen[name] = parse, raw
+            chosen[name] = parse, as_json_value(raw)
     typos, warnings = _unknown_variables(environment)
     override_errors = [*errors["environment"], *typos, *errors["flag"]]
     problems = [*file_errors, *override_errors, *_apply_legacy_modes(parsed, origins)]

@@ -455,7 +455,8 @@ def test_node_is_capped_although_its_configuration_is_invalid(rack: PowerRack, m
 def test_replaced_token_is_refused_although_the_configuration_is_invalid(rack: PowerRack) -> None:
     stored = rack.state_dir(NODE) / "last-valid-config.json"
     file = rack.folder / "token.toml"
-    file.write_text('[orchestrator]\nenabled = true\ntoken = "leaked"\n')
+    price = "energy_price_per_kilowatt_hour = 0.3\n"  # a decimal must be storable too
+    file.write_text(f'{price}[orchestrator]\nenabled = true\ntoken = "leaked"\n')
 
     def is_accepted(token):
         url = f"http://127.0.0.1:{rack.agents[NODE].port}/orchestrator/metrics"
