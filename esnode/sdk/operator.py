@@ -492,7 +492,8 @@ class Operator:
         """Plan the submission of many jobs, which is much faster than one plan for each.
 
         All are checked first. The plan's `submitted_ids` has the jobs that the agent has confirmed,
-        also after an error, and applying the plan again submits only the rest.
+        also after an error. Its `uncertain_ids` has those whose request got no answer. Applying the
+        plan again submits the rest, and no job twice.
         """
         from esnode.sdk.jobs.job_batches import plan_jobs
 

@@ -6,9 +6,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from esnode.client import AgentEndpoint, AgentRefused, AgentStopped
 from esnode.jobs.model.batches import BATCH_JOBS_MAX, differences
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.spec_parser import document_of
+from esnode.model.documents.jobs import JobDocument
 from esnode.sdk.base.errors import InvalidRequest, Rejected
 from esnode.sdk.base.plan import Plan, Run
 from esnode.sdk.base.session import Session
@@ -22,16 +24,39 @@ class JobBatchPlan(Plan):
     jobs: tuple[JobPlan, ...]
     submitted_ids: list[str] = field(default_factory=list, init=False)
     """The jobs that the agent has confirmed so far. Applying the plan again submits the rest."""
+    uncertain_ids: list[str] = field(default_factory=list, init=False)
+    """The jobs that follow those, if their request got no answer. Each may have been submitted."""
 
     def _execute(self, run: Run) -> bool:
         while waiting := self.jobs[len(self.submitted_ids) :]:
             first = waiting[0]
             more = list(_batch_after(first, waiting[1:BATCH_JOBS_MAX]))
-            document = first.submit(run.session.endpoint, more)
+            document = self._submit(run.session.endpoint, first, more)
             run.document = run.once("first job", partial(dict, document))
-            self.submitted_ids.extend((first.job_id, *(document["more_ids"] or ())))
         run.job_id = self.jobs[0].job_id
         return True
+
+    def _submit(
+        self, endpoint: AgentEndpoint, first: JobPlan, more: Sequence[Mapping[str, Any]]
+    ) -> JobDocument:
+        """Send one batch. Its jobs are uncertain until the answer, so also after Ctrl-C."""
+        ids = [first.job_id, *(entry["job"] for entry in more)]
+        uncertainty = first.uncertainty
+        if more:
+            uncertainty = (
+                f"each of the {len(ids)} jobs from {ids[0]} to {ids[-1]} may or may not have been "
+                "submitted: check `esnode jobs --all`"
+            )
+        earlier = list(self.uncertain_ids)
+        self.uncertain_ids[:] = ids
+        try:
+            document = first.submit(endpoint, uncertainty, more)
+        except AgentRefused, AgentStopped:
+            self.uncertain_ids[:] = earlier
+            raise
+        self.submitted_ids.extend(ids)
+        self.uncertain_ids.clear()
+        return document
 
 
 def _batch_after(first: JobPlan, later: Sequence[JobPlan]) -> Iterator[dict[str, Any]]:

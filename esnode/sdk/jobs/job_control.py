@@ -42,6 +42,8 @@ from esnode.sdk.jobs.jobs import explain_if_migrated, fetch_job, only_job
 
 TRIES = 3
 _CHECK_SECONDS = 30.0
+_UNKNOWN_OUTCOME_STATUSES = (0, 500, 502, 504)
+"""An unreadable answer, a failed request handler, and a proxy that has lost the answer."""
 _NOT_SUBMITTED = "The job was not submitted. To queue it for a node that joins later, add --force."
 SPEC_BYTES_MAX = 255 * 1024
 """The agent's limit for a request, less the rest of a submission."""
@@ -67,16 +69,26 @@ class JobPlan(Plan):
 
     def _execute(self, run: Run) -> bool:
         run.job_id = self.job_id
-        run.document = self.submit(run.session.endpoint)
+        run.document = self.submit(run.session.endpoint, self.uncertainty)
         return True
 
-    def submit(self, endpoint: AgentEndpoint, more: Sequence[object] = ()) -> JobDocument:
-        """Send the request, which may carry more jobs."""
+    def submit(
+        self, endpoint: AgentEndpoint, uncertainty: str, more: Sequence[object] = ()
+    ) -> JobDocument:
+        """Send the request, which may carry more jobs.
+
+        Raises:
+            Unreachable: the agent may have stored the jobs. The message ends with `uncertainty`.
+            AgentRefused, AgentStopped: this call has submitted no job.
+        """
         body = {"job": self.job_id, "spec": document_of(self.spec), "more": more}
         for attempt in range(1, TRIES + 1):
             try:
                 return fetch(endpoint, SUBMIT_JOB, body=body)
             except AgentRefused as refused:
+                # An agent that has restarted since a lost answer can refuse what it has stored.
+                if attempt > 1 or refused.status in _UNKNOWN_OUTCOME_STATUSES:
+                    raise Unreachable(f"{refused}; {uncertainty}") from None
                 _raise_if_agent_is_older(refused, self.spec)
                 raise
             except AgentUnreachable as error:
@@ -85,7 +97,7 @@ class JobPlan(Plan):
                     raise
                 # The agent may have accepted an earlier attempt before it stopped.
                 if is_stopped or attempt == TRIES:
-                    raise Unreachable(f"{error}; {self.uncertainty}") from None
+                    raise Unreachable(f"{error}; {uncertainty}") from None
         raise AssertionError("the last attempt returns or raises")
 
 

@@ -189,17 +189,33 @@ def _submit(
 ) -> JobDocument:
     """Return the first job. After an error, say from which line the user must continue."""
     try:
-        with message_on_interrupt(
-            "some more jobs may have been submitted: check `esnode jobs --all`"
-        ):
+        with message_on_interrupt("the submission was interrupted"):
             return cast("JobDocument", operator.apply(batch).document)
     finally:
-        count = len(batch.submitted_ids)
-        if is_parsable and count:
+        if is_parsable and batch.submitted_ids:
             echo("\n".join(batch.submitted_ids))
-        if 0 < count < len(commands):
-            done = f"Only {count:,} of {len(commands):,} jobs were submitted"
-            echo(f"{done}: those before line {commands[count].line_number} of {source}.", err=True)
+        _print_once(_progress_lines(source, commands, batch))
+
+
+def _progress_lines(
+    source: str, commands: Sequence[ListedCommand], batch: JobBatchPlan
+) -> Iterator[str]:
+    """Say what has become of each line, unless the agent has taken all or none."""
+    count = len(batch.submitted_ids)
+    end = count + len(batch.uncertain_ids)
+    if 0 < count < len(commands):
+        done = f"{'' if end > count else 'Only '}{count:,} of {len(commands):,} jobs were submitted"
+        yield f"{done}: those before line {commands[count].line_number} of {source}."
+    if end > count:
+        first, last = commands[count].line_number, commands[end - 1].line_number
+        names = " to ".join(dict.fromkeys(batch.jobs[at].spec.name for at in (count, end - 1)))
+        jobs = f"job of line {first}" if first == last else f"jobs of lines {first} to {last}"
+        yield (
+            f"The {jobs} may have been submitted. Look for {names} in `esnode jobs --all` before "
+            "you submit again."
+        )
+        if end < len(commands):
+            yield f"The jobs from line {commands[end].line_number} on were not submitted."
 
 
 def _wait(session: Session, plans: Sequence[JobPlan], *, is_parsable: bool) -> None:
