@@ -24,7 +24,7 @@ def read_version(path: str) -> FileVersion | None:
         return None
     try:
         status = os.fstat(descriptor)
-        if not stat.S_ISREG(status.st_mode) or status.st_size > FILE_BYTES_MAX:
+        if not _is_small_file(status):
             return None
         content = b""
         while len(content) < status.st_size and (part := os.read(descriptor, status.st_size)):
@@ -34,6 +34,19 @@ def read_version(path: str) -> FileVersion | None:
         return None
     finally:
         os.close(descriptor)
+
+
+def version_size_bytes(path: str) -> int:
+    """Return the size of the content that `read_version` would read, without opening the file."""
+    try:
+        status = os.stat(path)
+    except OSError, ValueError:
+        return 0
+    return status.st_size if _is_small_file(status) else 0
+
+
+def _is_small_file(status: os.stat_result) -> bool:
+    return stat.S_ISREG(status.st_mode) and status.st_size <= FILE_BYTES_MAX
 
 
 def read_small_file(path: str) -> bytes | None:

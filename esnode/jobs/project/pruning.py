@@ -2,13 +2,16 @@
 
 import contextlib
 import os
-from collections.abc import Collection
+import time
+from collections.abc import Collection, Iterator
 
 from esnode.jobs.model.project import MARKER_NAME
 from esnode.jobs.project.store import Store, StoreDamaged
 
 UNUSED_SECONDS = 90 * 86400
 _INTERVAL_SECONDS = 86400
+_LOCK_TRIES = 50
+_LOCK_RETRY_SECONDS = 0.1
 
 
 def start_pruning(store: Store, now_unix_seconds: float) -> bool:
@@ -53,6 +56,28 @@ def remove_markers(store: Store, markers: Collection[str]) -> None:
                 needed |= {file.digest for file in store.read_list(digest).values()}
         for name in set(os.listdir(store.contents_folder)) - needed:
             os.unlink(os.path.join(store.contents_folder, name))
+
+
+@contextlib.contextmanager
+def adding_contents(store: Store) -> Iterator[None]:
+    """Lock the store while contents and their list are written; remove the contents on failure.
+
+    The usual cause is a full disk, on which the job needs the room for its own output.
+    """
+    try:
+        with store.locked():
+            yield
+    except OSError:
+        for _ in range(_LOCK_TRIES):
+            try:
+                remove_markers(store, ())
+            except BlockingIOError:  # another process adds contents, and may rely on these
+                time.sleep(_LOCK_RETRY_SECONDS)
+                continue
+            except OSError:
+                pass
+            break
+        raise
 
 
 def _lists(store: Store) -> dict[str, str]:

@@ -4,11 +4,12 @@ import errno
 import os
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from esnode.base.clock import unix_seconds
-from esnode.jobs.project.files import read_version
+from esnode.jobs.project.files import read_version, version_size_bytes
+from esnode.jobs.project.pruning import adding_contents
 from esnode.jobs.project.rules import FILES_MAX, PROJECT_BYTES_MAX
 from esnode.jobs.project.selection import Selection
 from esnode.jobs.project.store import KeptFile, Store
@@ -34,28 +35,32 @@ def record(folder: str, selection: Selection, origin: str) -> Recording:
     store = Store.create(parent)
     name = f"{origin}-{secrets.token_hex(12)}"
     problem = ""
-    with store.locked():
-        try:
+    try:
+        _check_limits(folder, selection.files)
+        with adding_contents(store):
             files = _keep_all(store, folder, selection.files)
-        except OSError as error:
-            files, problem = {}, str(error.strerror)
-        store.write_list(name, files)
+            store.write_list(name, files)
+    except OSError as error:
+        files, problem = {}, str(error.strerror)
+        with store.locked():
+            store.write_list(name, files)
     _wait_for_next_second(files)
     return Recording(os.path.join(store.path, name), files, problem)
 
 
-def _keep_all(store: Store, folder: str, selected: Mapping[str, bool]) -> dict[str, KeptFile]:
-    if len(selected) > FILES_MAX:
+def _check_limits(folder: str, names: Collection[str]) -> None:
+    if len(names) > FILES_MAX:
         raise OSError(errno.EFBIG, f"it has over {FILES_MAX:,} files of code and configuration")
+    if sum(version_size_bytes(f"{folder}/{name}") for name in names) > PROJECT_BYTES_MAX:
+        size = f"{PROJECT_BYTES_MAX // 1024**2} MiB"
+        raise OSError(errno.EFBIG, f"it has over {size} of code and configuration")
+
+
+def _keep_all(store: Store, folder: str, selected: Mapping[str, bool]) -> dict[str, KeptFile]:
     files = {}
-    total_bytes = 0
     stored = store.digests()
     for name, is_tracked in selected.items():
         if version := read_version(f"{folder}/{name}"):
-            total_bytes += len(version.content)
-            if total_bytes > PROJECT_BYTES_MAX:
-                size = f"{PROJECT_BYTES_MAX // 1024**2} MiB"
-                raise OSError(errno.EFBIG, f"it has over {size} of code and configuration")
             files[name] = store.keep(version, is_tracked=is_tracked, stored=stored)
             stored.add(files[name].digest)
     return files

@@ -13,6 +13,7 @@ from esnode.jobs.model.project import Project, project_of
 from esnode.jobs.model.stored_scripts import HELD_FOR_CHANGE, checksum_of, unpack
 from esnode.jobs.project import rules
 from esnode.jobs.project.files import name_in, read_small_file, read_version
+from esnode.jobs.project.pruning import adding_contents
 from esnode.jobs.project.rules import Action
 from esnode.jobs.project.store import KeptFile, Store, digest_of, own_list_name, read_job_list
 
@@ -97,7 +98,7 @@ class _KeptProject:
     def settle(self, taken: Sequence[str]) -> None:
         """Save the list for the job's later starts, with the present version of some files."""
         files: dict[str, KeptFile] = dict(self.files)
-        with self.store.locked():
+        with adding_contents(self.store):
             for name in taken:
                 if version := read_version(self.path_of(name)):
                     files[name] = self.store.keep(version, is_tracked=files[name].is_tracked)

@@ -1,16 +1,19 @@
 """Selects, stores and prunes real folders, with the real git."""
 
 import os
+import random
+import resource
 import shutil
 import subprocess
 import zlib
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from esnode.jobs.project import recording
+from esnode.jobs.project import pruning, recording
 from esnode.jobs.project.files import FileVersion
 from esnode.jobs.project.pruning import (
     UNUSED_SECONDS,
@@ -25,6 +28,7 @@ from tests.support.builders.projects import commit_all, write_files
 
 needs_git = pytest.mark.skipif(not shutil.which("git"), reason="needs git")
 ORIGIN = "0123abcd"
+NO_FILES = b'{"format":1,"files":{}}'
 
 
 def selection_in(folder, *named):
@@ -122,6 +126,66 @@ def test_a_project_over_a_limit_gets_a_marker_without_files(tmp_path, monkeypatc
 
     assert (os.path.exists(made.marker), made.files) == (True, {})
     assert made.problem.startswith("it has over ")
+
+
+def test_a_project_over_the_size_limit_is_refused_before_any_file_is_read(tmp_path, monkeypatch):
+    write_files(tmp_path, {"train.py": "a", "model.py": "b", "util.py": "c"})
+    monkeypatch.setattr(recording, "PROJECT_BYTES_MAX", 2)
+
+    assert stored_contents(store_of(submit(tmp_path))) == [NO_FILES]
+
+
+@contextmanager
+def file_size_limit(size_bytes):
+    """Stands for a full disk: the kernel fails each write beyond this size."""
+    before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, before[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, before)
+
+
+def project_with_a_submission(folder):
+    """Return the store and its contents. Since then, the project has got many modules."""
+    write_files(folder, {"train.py": "first"})
+    store = store_of(submit(folder))
+    write_files(folder, {f"module{number}.py": str(number) for number in range(100)})
+    return store, set(stored_contents(store))
+
+
+@pytest.mark.parametrize("too_large", ["a module", "the list"])
+def test_a_failed_recording_leaves_only_a_marker(tmp_path, too_large):
+    store, before = project_with_a_submission(tmp_path)
+    selection = selection_in(tmp_path, "train.py")
+    if too_large == "a module":
+        (tmp_path / "last.py").write_bytes(random.Random(1).randbytes(2000))
+        selection = selection._replace(files={**selection.files, "last.py": False})
+
+    with file_size_limit(1000):
+        made = record(str(tmp_path), selection, ORIGIN)
+
+    assert (made.files, made.problem) == ({}, "File too large")
+    assert read_job_list(made.marker, "job") == ({}, False)
+    assert set(stored_contents(store)) == {*before, NO_FILES}
+
+
+def test_a_failed_recording_waits_for_another_one_and_spares_its_contents(tmp_path, monkeypatch):
+    store, before = project_with_a_submission(tmp_path)
+    other = ExitStack()
+    other.enter_context(store.locked())
+    kept = store.keep(FileVersion(b"in no list yet", 0), is_tracked=False)
+
+    def finish_other(_seconds):
+        store.write_list(f"{ORIGIN}-{'0' * 24}", {"train.py": kept})
+        other.close()
+
+    monkeypatch.setattr(pruning.time, "sleep", finish_other)
+    with other, file_size_limit(1000):
+        submit(tmp_path)
+
+    assert b"in no list yet" in stored_contents(store)
+    assert len(stored_contents(store)) == len(before) + 3  # and two lists
 
 
 def test_a_link_in_the_place_of_the_store_is_refused(tmp_path):
