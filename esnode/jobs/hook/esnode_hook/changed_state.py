@@ -19,6 +19,8 @@ Restored:
   string or set that the script changes without an unknown call, as in
   `if step == 100: model.phase = "tune"`.
 - A number that the script overwrites when it resumes, as in `self.start = state.global_step`.
+- The `lazy import`s that training has run. All data behind them counts as changed, because its
+  earlier values are unknown.
 
 Restored and named, because the hook does not repeat the call:
 
@@ -51,12 +53,13 @@ import collections
 import contextlib
 import copy
 import json
+import types
 import zipfile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from . import plain_data
+from . import lazy_imports, plain_data
 from .digest import base_names
-from .inspection import is_instance
+from .inspection import is_instance, is_module
 from .reachable_state import (
     DATA,
     FOREIGN,
@@ -70,7 +73,7 @@ from .reachable_state import (
     name_of,
     script_of,
 )
-from .state_file import INDEX, KEPT, Entry, read_entries
+from .state_file import INDEX, KEPT, PENDING_IMPORTS, Entry, read_entries
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
@@ -165,14 +168,18 @@ class ChangedState:
                 entries[path] = Entry(slot.kind, slot.digest, slot.owner, member, "" in kept[path])
             archive.writestr(INDEX, json.dumps(entries))
             archive.writestr(KEPT, json.dumps(kept))
+            if self._imported_by_training(slots):
+                archive.writestr(PENDING_IMPORTS, json.dumps(sorted(_pending_imports(slots))))
 
     def restore(self, file: Path, *, sources: Collection[str] = ()) -> None:
         """Put the stored values back. Call this at the point of the loop where they were saved.
 
         The roots in `sources` keep what only a resume sets, such as a number of rows to skip.
         """
-        slots = self._walk()
         with zipfile.ZipFile(file) as archive:
+            if PENDING_IMPORTS in archive.namelist():
+                self._repeat_imports(json.loads(archive.read(PENDING_IMPORTS)))
+            slots = self._walk()
             entries = {
                 path: entry
                 for path, entry in read_entries(archive).items()
@@ -350,6 +357,37 @@ class ChangedState:
             for path, slot in self._walk().items()
         }
 
+    def _imported_by_training(self, slots: dict[str, Slot]) -> set[str]:
+        """Return the paths of the variables whose `lazy import` has run during this call."""
+        return _pending_imports(self._initial) - _pending_imports(slots)
+
+    def _repeat_imports(self, pending: Collection[str]) -> None:
+        """Run the lazy imports that had run before the save, since their modules may hold state."""
+        tried = set(pending)
+        while due := _pending_imports(slots := self._walk()) - tried:
+            tried |= due
+            for slot in (slots[path] for path in sorted(due)):
+                with contextlib.suppress(Exception):  # the script gets this error at its first use
+                    if slot.assign is not None:
+                        slot.assign(slot.value.resolve())
+
+    def _imported_code(self, slots: dict[str, Slot]) -> set[str]:
+        """Return the paths of the modules, classes and functions that lazy imports have added."""
+        if not (imported := self._imported_by_training(slots)):
+            return set()
+        found = _pending_imports(slots)
+        for path, slot in slots.items():  # owners come first
+            name = name_of(path).rstrip("'")
+            if path in self._initial and path not in imported:
+                continue
+            if is_instance(slot.value, (type, types.FunctionType)):
+                # Under another name, training may have put it there.
+                if path in imported or name in (slot.value.__name__, "__class__"):
+                    found.add(path)
+            elif is_module(slot.value) or (name == "__defaults__" and slot.owner in found):
+                found.add(path)
+        return found
+
     def _changed_by_resume(self, slots: dict[str, Slot], sources: Collection[str]) -> set[str]:
         """Return the paths of the script's variables that can return to their initial values."""
         assigned = script_of(slots).assigned
@@ -367,7 +405,10 @@ class ChangedState:
     def _changed(self, slots: dict[str, Slot]) -> dict[str, Slot]:
         changed = {}
         calculated = script_of(slots).plain
+        imported_code = self._imported_code(slots)
         for path, slot in slots.items():
+            if path in imported_code:
+                continue
             started = self._started.get(path)
             initial = self._initial.get(path) if slot.root in self._initial else started
             if path in self._restored or not (slot.equals(initial) and slot.equals(started)):
@@ -421,6 +462,10 @@ class ChangedState:
                 else:
                     too_large.add(path)
         return paths - self._unpicklable, too_large
+
+
+def _pending_imports(slots: dict[str, Slot]) -> set[str]:
+    return {path for path, slot in slots.items() if slot.digest == lazy_imports.PLACEHOLDER_NAME}
 
 
 def _may_differ(slot: Slot, before: Slot | None) -> bool:

@@ -25,8 +25,8 @@ import types
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any
 
-from . import checkpoint_files, dictionary_order, random_weights, sampling, user_code
-from .inspection import variables_of
+from . import checkpoint_files, dictionary_order, lazy_imports, random_weights, sampling, user_code
+from .inspection import FROZEN_DICT, variables_of
 from .patching import replaced
 from .volatile import NOW, is_volatile_name
 
@@ -56,6 +56,7 @@ _TRANSPARENT = {
     "PreTrainedConfig", "LRScheduler", "BaseModel", "UserDict", "_BaseExamplesIterable",
 }  # fmt: skip
 """Classes of libraries whose attributes describe the training."""
+_KNOWN_BY_REPR = (("torch", "dtype"), ("builtins", "sentinel"))
 _BOOKKEEPING = {
     "training", "trainer", "architectures", "dtype", "torch_dtype", "transformers_version",
     "warnings_issued", "hf_device_map", "pin_memory", "prefetch_factor",
@@ -238,6 +239,8 @@ class Digester:
             return f"{length} {sorted(self._hash(item, _ELEMENTS_PER_ITEM) for item in items)}"
         if issubclass(kind, dict):
             return self._mapping(value, elements)
+        if issubclass(kind, FROZEN_DICT):
+            return self._mapping(dict(FROZEN_DICT.items(value)), elements)
         for sequence in (list, tuple, collections.deque):
             if issubclass(kind, sequence):
                 return self._sequence(value, sequence, elements)
@@ -321,8 +324,8 @@ class Digester:
         if kind is types.BuiltinFunctionType:
             return value.__name__
         if kind is types.ModuleType:
-            return variables_of(value)["__name__"]
-        if kind in (range, slice) or (package, kind.__name__) == ("torch", "dtype"):
+            return _describe_module(value)
+        if kind in (range, slice) or (package, kind.__name__) in _KNOWN_BY_REPR:
             return repr(value)
         if package == "datetime":
             return str(value)
@@ -371,7 +374,16 @@ def _class_of(value: Any) -> type:
     """Return a value's class. A lazy module has the same hash before and after its import."""
     kind = type(value)
     is_lazy = (kind.__module__, kind.__name__) == ("importlib.util", "_LazyModule")
-    return types.ModuleType if is_lazy else kind
+    return types.ModuleType if is_lazy or lazy_imports.is_placeholder(value) else kind
+
+
+def _describe_module(module: object) -> Any:
+    """The functions that a script takes from its own, loaded module are hashed with their users."""
+    if not lazy_imports.is_placeholder(module):
+        return variables_of(module)["__name__"]
+    name = lazy_imports.imported_name(module)
+    code = lazy_imports.own_code(name)
+    return [name, short_hash(repr(sorted(code.items())))] if code else name
 
 
 def optimizer_settings(optimizer: Any) -> list[dict[str, Any]]:

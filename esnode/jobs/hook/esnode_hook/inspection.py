@@ -6,8 +6,12 @@ imported at any access, even by `vars`. A subclass of `list` may shuffle itself 
 
 from __future__ import annotations
 
+import builtins
 import types
 from typing import Any
+
+FROZEN_DICT: Any = getattr(builtins, "frozendict", ())
+"""New in Python 3.15, and not a subclass of `dict`. No class is a subclass of the empty tuple."""
 
 
 def is_instance(value: object, kinds: Any) -> bool:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import guards, plain_data, user_code
 from .digest import base_names, own_attributes
-from .inspection import is_instance
+from .inspection import FROZEN_DICT, is_instance
 from .volatile import is_time_reading
 
 if TYPE_CHECKING:
@@ -89,6 +89,8 @@ _STATELESS_PACKAGES = ("builtins", "re", "operator", "torch", "numpy", "tokenize
 """Their compiled objects, other than tensors, generators and iterators, are taken as constant."""
 _COLLECTIONS = (dict, list, tuple, set, collections.deque)
 _FUNCTIONS = (types.FunctionType, types.MethodType, types.BuiltinFunctionType)
+_ANNOTATION_FUNCTIONS = ("__annotate__", "__annotate_func__")
+"""Python 3.14 gives a class such a function, whose closure holds the class's caches."""
 _CACHED_FUNCTION = type(functools.cache(id))
 _ITEMS_MAX = 1024
 _SLOTS_MAX = 200_000
@@ -247,7 +249,8 @@ class _Walk:
                 yield f".{name}", getattr(value, name), None
         elif issubclass(kind, type):
             for name, member in user_code.members(value, user_code.mentioned_names(value)).items():
-                yield f".{name}", member, functools.partial(setattr, value, name)
+                if name not in _ANNOTATION_FUNCTIONS:
+                    yield f".{name}", member, functools.partial(setattr, value, name)
         elif not issubclass(kind, types.ModuleType):  # `transformers` has a class of its own
             if (results := _cached_tensors(value)) is not None:
                 yield ".cache", results, None
@@ -295,14 +298,15 @@ def _item_setter(collection: Any, key: Any) -> Callable[[Any], object]:
 
 
 def _items(value: Any) -> Iterator[_Child]:
-    for base in (dict, list, tuple, collections.deque):
+    for base in (dict, FROZEN_DICT, list, tuple, collections.deque):
         if issubclass(type(value), base):
             if base.__len__(value) > _ITEMS_MAX:
                 raise OverflowError
-            pairs = dict.items(value) if base is dict else enumerate(base.__iter__(value))
+            is_mapping, is_frozen = base in (dict, FROZEN_DICT), base in (tuple, FROZEN_DICT)
+            pairs = base.items(value) if is_mapping else enumerate(base.__iter__(value))
             for position, (key, item) in enumerate(list(pairs)):
-                label = repr(key) if type(key) is str or base is not dict else f"#{position}"
-                yield f"[{label}]", item, None if base is tuple else _item_setter(value, key)
+                label = f"#{position}" if is_mapping and type(key) is not str else repr(key)
+                yield f"[{label}]", item, None if is_frozen else _item_setter(value, key)
 
 
 def _attributes(value: Any, names: Collection[str] | None) -> Iterator[_Child]:

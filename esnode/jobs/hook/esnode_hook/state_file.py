@@ -9,6 +9,8 @@ from typing import NamedTuple
 INDEX = "index.json"
 KEPT = "kept.json"
 """By slot, the positions of the parts that training has not replaced. 0.8.0 did not write this."""
+PENDING_IMPORTS = "pending-imports.json"
+"""The lazy imports that had not run at the save. Only written if training had run others."""
 READ_ERRORS = (OSError, ValueError, KeyError, zipfile.BadZipFile)
 
 
