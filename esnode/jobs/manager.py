@@ -21,6 +21,7 @@ from cluster.base.durable import StorageError
 from cluster.migration.queue_rules import UserLimits
 from esnode.base.beat import until_snapshot
 from esnode.base.clock import monotonic_seconds
+from esnode.base.thread_pools import thread_pool
 from esnode.base.user_directory import UserNames
 from esnode.jobs.dependencies import JobRefused, WorkloadDependencies
 from esnode.jobs.document import JobView, stop_loss
@@ -58,7 +59,13 @@ from esnode.jobs.process.adapters import Adapter, JobAllocation
 from esnode.jobs.process.expiry import run_retention
 from esnode.jobs.process.terminal import DISCONNECTED, TerminalContacts
 from esnode.jobs.shared_memory_watch import SharedMemoryWatch
-from esnode.jobs.stopping import StopRequest, resume_record, stop_record
+from esnode.jobs.stopping import (
+    StopRequest,
+    cancelled_unreadable,
+    check_readable,
+    resume_record,
+    stop_record,
+)
 from esnode.jobs.submission import Submission
 from esnode.model.documents.jobs import JobExplanation
 from esnode.model.job_states import OWNED_PHASES, Phase
@@ -83,6 +90,12 @@ _SHUTDOWN_SECONDS = 120.0
 _CONFIRM_SECONDS = 3.0
 """The wait for the ends of exited jobs to be persisted; otherwise the next agent does that."""
 _SHUTDOWN_POLL_SECONDS = 0.1
+
+
+async def _in_thread[T](call: Callable[[Job], T], job: Job) -> T:
+    return await trio.to_thread.run_sync(
+        call, job, abandon_on_cancel=True, limiter=thread_pool(__name__)
+    )
 
 
 class WorkloadManager:
@@ -294,7 +307,9 @@ class WorkloadManager:
         if note:
             log.warning("jobs_note", detail=note)
         await trio.to_thread.run_sync(self.deps.adapter.prepare)
-        owned = {job.id: job.epoch for job in self.job_table if job.is_held}
+        for job in self.job_table.held(Phase.UNREADABLE):
+            log.warning("job_unreadable", job=job.id, name=job.name, detail=job.reason)
+        owned = {job.id: job.epoch for job in self.job_table.held(*OWNED_PHASES, Phase.UNREADABLE)}
         for line in await self._retry(partial(self.deps.adapter.sweep, owned)):
             log.warning("jobs_note", detail=line)
 
@@ -476,6 +491,8 @@ class WorkloadManager:
             decision=decision,
         )
         now = self.deps.unix_clock()
+        if purpose is StopPurpose.CANCEL and job_id in self.journal.unreadable.cancellable:
+            return await self._cancel_unreadable(self.find(job_id), request)
         try:
             await self.deps.journal.add_made(lambda: [stop_record(self.find(job_id), request, now)])
         except StorageError as failed:
@@ -492,6 +509,26 @@ class WorkloadManager:
         except InvalidJobTransition as contradicted:
             raise JobRefused(str(contradicted)) from None
         return self._announce_stop(job_id)
+
+    async def _cancel_unreadable(self, job: Job, request: StopRequest) -> Job:
+        """Kill whatever runs, and replace the job's records. That is right in every phase."""
+        await self.kill(job)
+        deadline = trio.current_time() + _CONFIRM_SECONDS
+        while left := await _in_thread(self.adapter.why_not_dead, job):
+            if trio.current_time() > deadline:
+                raise JobRefused(f"job {job.id} is not cancelled yet: {left}. Try again.")
+            await trio.sleep(_SHUTDOWN_POLL_SECONDS)
+        try:
+            await self.journal.rewrite_with(
+                lambda: cancelled_unreadable(job, request, self.unix_now())
+            )
+        except StorageError as failed:
+            raise JobRefused(f"not stopped: {failed}") from None
+        return self._announce_stop(job.id)
+
+    async def kill(self, job: Job) -> None:
+        """Kill a job's processes at once, whether or not a runner watches them."""
+        await _in_thread(self.adapter.kill, job)
 
     async def cancel_all(
         self, select: Callable[[], Sequence[JobId]], *, by: str, reason: str
@@ -593,6 +630,7 @@ class WorkloadManager:
         )
 
     def _priority_record(self, job: Job, priority: int) -> Reprioritized:
+        check_readable(job)
         if job.phase is not Phase.QUEUED:
             name = f"Job {job.name} ({job.id})"
             raise JobRefused(f"{name} is {job.phase}. Only a queued job's priority can change.")

@@ -3,7 +3,7 @@
 Call under the journal's write lock, since the job may have started after the request arrived.
 """
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.records import (
@@ -14,6 +14,7 @@ from esnode.jobs.model.records import (
     StopPurpose,
     StopRequested,
 )
+from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.stored_scripts import HELD_FOR_CHANGE
 from esnode.model.job_states import Phase
 
@@ -31,10 +32,27 @@ class StopRequest:
     decision: str = ""
 
 
+def check_readable(job: Job) -> None:
+    """Raise `JobRefused` for a job whose state this release cannot know."""
+    if job.phase is Phase.UNREADABLE:
+        raise JobRefused(f"Job {job.id} cannot be changed: {job.reason}.")
+
+
+def cancelled_unreadable(job: Job, order: StopRequest, now_unix_seconds: float) -> Job:
+    """Return an unreadable job, whose processes were killed, as cancelled."""
+    idle = replace(job, phase=Phase.QUEUED)
+    table = JobTable()
+    table.put(idle)
+    cancelled = table.apply(stop_record(idle, order, now_unix_seconds))
+    assert cancelled is not None
+    return cancelled
+
+
 def stop_record(
     job: Job, order: StopRequest, now_unix_seconds: float
 ) -> Ended | StopRequested | Cancelled:
     """Return the record for a stop; a queued job ends immediately. Raises `JobRefused`."""
+    check_readable(job)
     if job.phase is Phase.QUEUED and order.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
         raise JobRefused(f"job {job.id} is queued already")
     if job.awaits_resume and order.purpose is StopPurpose.CANCEL:
@@ -114,6 +132,7 @@ def resume_record(
     Raises:
         JobRefused: the job cannot be resumed, or would start over without `may_restart`.
     """
+    check_readable(job)
     name = f"Job {job.name} ({job.id})"
     if job.phase is not Phase.ENDED:
         raise JobRefused(f"{name} is {job.phase}. Only a stopped or failed job can be resumed.")

@@ -10,6 +10,7 @@ from esnode.jobs.model.time_limits import time_limit_text
 from esnode.jobs.model.updates import discarded_step, updated_spec
 from esnode.jobs.model.user_limits import why_over_limits, with_limited_defaults
 from esnode.jobs.placement.machine import user_of
+from esnode.jobs.stopping import check_readable
 from esnode.model.job_states import Phase
 
 
@@ -54,6 +55,7 @@ def _updated(work: WorkloadManager, job: Job, changes: object, *, may_restart: b
 
 
 def _check_idle(work: WorkloadManager, job: Job, name: str) -> None:
+    check_readable(job)
     if job.is_live:
         raise JobRefused(f"{name} is {job.phase}. First stop it with `esnode job stop {job.id}`.")
     if job.phase in (Phase.HANDED, Phase.GONE):

@@ -22,13 +22,15 @@ class Phase(StrEnum):
     """Another node owns the job."""
     DECLINED = "declined"
     """This node rejected the migration and will never start that epoch."""
+    UNREADABLE = "unreadable"
+    """A later release wrote one of the job's records, so the job may be in any other phase."""
 
 
 LIVE_PHASES = (Phase.RUNNING, Phase.STOPPING)
 """The job may have processes on this node."""
 OWNED_PHASES = (Phase.QUEUED, *LIVE_PHASES)
 """This node owns the job."""
-OPEN_PHASES = (*OWNED_PHASES, Phase.HANDED)
+OPEN_PHASES = (*OWNED_PHASES, Phase.HANDED, Phase.UNREADABLE)
 """This node owns the job, or may get it back."""
 SENT_PHASES = (Phase.HANDED, Phase.GONE)
 """This node has transferred the job."""
@@ -51,6 +53,7 @@ class JobState(StrEnum):
     HANDED = "handed"
     GONE = "gone"
     DECLINED = "declined"
+    UNREADABLE = "unreadable"
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     STOPPED = "stopped"

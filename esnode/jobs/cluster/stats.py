@@ -17,7 +17,7 @@ from esnode.jobs.manager import WorkloadManager
 from esnode.model.job_states import OWNED_PHASES, Phase
 from esnode.telemetry.metrics.model import JobStats
 
-STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)
+STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED, Phase.UNREADABLE)
 
 
 def count_for_rack(workloads: WorkloadManager, moves: ClusterJobService) -> JobCounts:

@@ -50,7 +50,7 @@ from esnode.jobs.model.retention import ENDED_KEPT_SECONDS
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.process.adapters import AdapterFailed
 from esnode.jobs.process.launch import SENT_WORK, USER_FOLDERS, WORK
-from esnode.model.job_states import Phase
+from esnode.model.job_states import OWNED_PHASES, Phase
 
 if TYPE_CHECKING:
     from esnode.jobs.migration.checkpoints.client import CheckpointDownload
@@ -414,8 +414,8 @@ class CheckpointReceiver:
         }
         held = [
             job
-            for job in self.work.job_table
-            if (job.is_held or job.phase is Phase.ENDED) and _has_copied_checkpoint(job)
+            for job in self.work.job_table.held(*OWNED_PHASES, Phase.ENDED, Phase.UNREADABLE)
+            if _has_copied_checkpoint(job)
         ]
 
         # `inf` stands for a checkpoint that has not been restored yet, and so never expires.

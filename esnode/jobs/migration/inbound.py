@@ -48,6 +48,7 @@ from esnode.jobs.model.ids import BadJobId, JobId, parse_job_id
 from esnode.jobs.model.job import InvalidJobTransition, Owner
 from esnode.jobs.placement.local_scheduler import LocalScheduler
 from esnode.jobs.placement.rules.machine import NodeCapacity
+from esnode.model.job_states import Phase
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -100,6 +101,10 @@ class InboundMigrations:
             raise Malformed("invalid job id") from None
         if self.work.error:
             raise PeerFault(f"the destination is not accepting jobs: {self.work.error}")
+        known = self.work.job_table.get(JobId(request.job))
+        if known is not None and known.phase is Phase.UNREADABLE:
+            # This node may have accepted the job already, so it must not even decline it.
+            raise PeerFault(f"the destination cannot change the job: {known.reason}")
         if isinstance(request, Commit) and not self.peers.is_signed(request.signed_token):
             raise PeerFault("the ownership token is not signed by its source node")
         # These checks can block, so they run before the lock is taken. The state machine then

@@ -66,6 +66,7 @@ _NOT_HERE = {
     Phase.GONE: "the job has migrated to {to}",
     Phase.HANDED: "the job is being handed to {to}",
     Phase.ENDED: "the job has ended",
+    Phase.UNREADABLE: "the job is unreadable until its agent is upgraded",
 }
 EXPIRED = "the destination's certificate has expired; see `esnode cluster alerts`"
 

@@ -22,7 +22,10 @@ def job_with_checkpoint(jobs: Iterable[Job], directory: str, uid: int) -> str:
     """
     for job in jobs:
         is_stopped = job.is_unfinished and job.result is not Result.FAILED
-        is_open = (job.is_held and not job.is_cancelled) or job.phase is Phase.HANDED
+        is_open = (job.is_held and not job.is_cancelled) or job.phase in (
+            Phase.HANDED,
+            Phase.UNREADABLE,
+        )
         is_candidate = job.owner.uid == uid and (is_open or is_stopped)
         if is_candidate and job.spec and directory and checkpoint_directory(job.spec) == directory:
             return job.id

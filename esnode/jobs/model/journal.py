@@ -2,10 +2,12 @@
 
 Invariant: `table` shows only what a restarted agent would read back. Writes are serialized, and
 `add` either persists its records or has no effect. A torn tail is truncated and reported. An
-inconsistent or newer-format journal is left untouched, and no job starts.
+inconsistent or newer-format journal is left untouched, and no job starts. A record of an unknown
+kind only makes its own job unreadable.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 
 import trio
@@ -13,8 +15,10 @@ import trio
 from cluster.base.durable import RecordLog, StorageError
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
-from esnode.jobs.model.records import AnyRecord, BadRecord, decode_record, encode_record
+from esnode.jobs.model.records import AnyRecord, BadRecord, encode_record
 from esnode.jobs.model.state import JobTable, snapshot_of
+from esnode.jobs.model.unreadable import UnreadableJobs, replay
+from esnode.model.job_states import Phase
 
 FOLDER = "jobs"
 """In the state folder."""
@@ -39,6 +43,7 @@ class JobJournal:
         self.path = self.folder / NAME
         self.table = JobTable()
         """Reflects persisted records only."""
+        self.unreadable = UnreadableJobs()
         self._unix_clock = unix_clock
         self._file = RecordLog(self.path, KIND, _ADVICE)
         self._records_count = 0
@@ -61,7 +66,7 @@ class JobJournal:
             # A lost record could be an ownership transfer.
             stored = self._file.load(may_lose_records=False)
             records = [data for data in stored.records if data]
-            self.table = JobTable(map(decode_record, records))
+            self.table, self.unreadable = replay(records)
         except OSError as error:
             raise JournalUnusable(f"{self.folder}: {error.strerror}") from None
         except StorageError as error:
@@ -98,10 +103,7 @@ class JobJournal:
                 await self._compact()
 
     def archive_later(self, jobs: Iterable[Job]) -> None:
-        """Let the next rewrite archive these finished jobs, unless they have changed by then.
-
-        A rewrite needs no new kind of record, which an older agent would refuse or ignore.
-        """
+        """Let the next rewrite archive these finished jobs, unless they have changed by then."""
         self._to_archive |= {job.id: job for job in jobs if not job.is_over_for_good}
 
     def is_to_be_archived(self, job: Job) -> bool:
@@ -117,8 +119,7 @@ class JobJournal:
     async def rewrite_with(self, make: Callable[[], Job]) -> None:
         """Replace a job's whole state, which `make` builds under the write lock.
 
-        An older agent would refuse or ignore a new kind of record. A rewrite also removes the
-        job's earlier variables from the file.
+        The job's earlier records leave the file, with their variables and any unknown record.
 
         Raises:
             StorageError: the write failed; nothing changed.
@@ -140,11 +141,15 @@ class JobJournal:
 
     async def _rewrite(self, changed: Mapping[JobId, Job]) -> None:
         jobs = [changed.get(job.id, job) for job in self.table]
+        jobs = [job for job in jobs if job.phase is not Phase.UNREADABLE]
+        unreadable = self.unreadable.without(changed.keys())
         now = self._unix_clock()
         # Encoding a long history takes seconds, so the thread does that too.
-        data = (encode_record(snapshot_of(job, now)) for job in jobs)
+        snapshots = (encode_record(snapshot_of(job, now)) for job in jobs)
+        data = chain(snapshots, (record for _, record in unreadable.records))
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
+        self.unreadable = unreadable
         for job in changed.values():
             self.table.put(job)
         self.table.has_dropped_variables = False

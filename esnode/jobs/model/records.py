@@ -6,6 +6,9 @@ A record is one change to one job. An *attempt* is one start of a job. The *epoc
 whenever the job changes its node. In a migration, the source *commits* by sending the destination
 an *ownership token*, its signed grant of the next epoch. Each `kind` is the record's name on disk,
 and therefore never changes.
+
+A new kind must have the fields of `Record`, with a higher epoch if it changes the job's owner. That
+is all that an earlier release reads of it (see `unreadable.py`).
 """
 
 import json
@@ -21,7 +24,7 @@ from esnode.jobs.model.ids import BadJobId, JobId, parse_job_id
 
 
 class BadRecord(Exception):
-    """A record is corrupt or of an unknown kind."""
+    """A record is corrupt, or is of an unknown kind and cannot be attributed to a job."""
 
 
 class Result(StrEnum):
@@ -265,8 +268,8 @@ class Settled(Record):
 class Reprioritized(Record):
     """A queued job has a new priority.
 
-    An agent refuses a journal with an unknown kind. So that a rollback works, this is stored as a
-    `Settled` with one more field, and only for a job on which a `Settled` has no effect.
+    Releases up to 0.13.0 refuse a journal with an unknown kind, so this is stored as a `Settled`
+    with one more field, and only for a job on which a `Settled` has no effect.
     """
 
     kind: ClassVar[str] = "settled"
@@ -317,6 +320,13 @@ class JobSnapshot(Record):
     """The job as JSON."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnknownRecord(Record):
+    """The common fields of a record whose kind only a later release knows. It is never written."""
+
+    kind: ClassVar[str] = "unknown"
+
+
 AnyRecord: TypeAlias = (
     Submitted
     | Starting
@@ -351,12 +361,25 @@ def encode_record(record: AnyRecord) -> bytes:
 
 
 def decode_record(data: bytes) -> AnyRecord:
-    """Decode a journal record. Raises `BadRecord`."""
+    """Decode a record of a known kind. Raises `BadRecord`."""
+    record = decode_stored_record(data)
+    if isinstance(record, UnknownRecord):
+        raise BadRecord("a record that this version does not know")
+    return record
+
+
+def decode_stored_record(data: bytes) -> AnyRecord | UnknownRecord:
+    """Decode a record that any release has written. Raises `BadRecord`."""
     try:
         document = json.loads(data)
-        kind = _KINDS[document.pop("kind")]
+        name = document.pop("kind")
     except ValueError, KeyError, TypeError, AttributeError:
-        raise BadRecord("a record that this version does not know") from None
+        name = None
+    if not name or not isinstance(name, str):
+        raise BadRecord("a damaged record without a kind")
+    kind: type[AnyRecord | UnknownRecord] = _KINDS.get(name, UnknownRecord)
+    if kind is UnknownRecord and "job" not in document:  # it could concern every job
+        raise BadRecord(f"a record of the unknown kind {name[:40]!r} names no job")
     if kind is Settled and "priority" in document:
         kind = Reprioritized
     elif kind is Settled and "time_limit_seconds" in document:
@@ -369,7 +392,7 @@ def decode_record(data: bytes) -> AnyRecord:
         record = convert(document, kind, ValueError)
         parse_job_id(record.job)
     except (ValueError, BadJobId) as error:
-        raise BadRecord(f"a damaged record of kind {kind.kind!r}: {error}") from None
+        raise BadRecord(f"a damaged record of kind {name[:40]!r}: {error}") from None
     if record.epoch < 1:
         raise BadRecord(f"a record with invalid epoch {record.epoch}")
     return record

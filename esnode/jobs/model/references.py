@@ -22,6 +22,8 @@ def refers_to(text: str, names: Iterable[str]) -> bool:
 def is_in_selection(name: str, phase: str, patterns: Collection[str], state: str | None) -> bool:
     """Whether patterns and a state select a job. No pattern or no state means any."""
     is_named = not patterns or any(matches_name(pattern, name) for pattern in patterns)
+    if phase == Phase.UNREADABLE:
+        return is_named and state is None
     own_state = "queued" if phase in (Phase.QUEUED, Phase.HANDED) else "running"
     return is_named and state in (None, "stopped" if phase == Phase.ENDED else own_state)
 

@@ -147,6 +147,8 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
     another epoch, and last those that must be of the current epoch.
     """
     match record:
+        case _ if job is not None and job.phase is Phase.UNREADABLE:
+            raise InvalidJobTransition(f"job {job.id} cannot be changed: {job.reason}")
         case JobSnapshot():
             _check_new(job, record)
             return job_of(record.state)

@@ -18,6 +18,7 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.outcome import retry_in_seconds
 from esnode.jobs.model.state import JobTable
+from esnode.jobs.model.unreadable import reservations_of_unreadable
 from esnode.jobs.placement.cluster_queue import ClusterQueue
 from esnode.jobs.placement.decisions import (
     PreemptionRequest,
@@ -400,7 +401,8 @@ class LocalScheduler:
 
     def machine(self, job_table: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
         """Build the node's capacity from telemetry and job allocations."""
-        jobs = (*job_table.occupying(), *self.kept.values())
+        reserved = reservations_of_unreadable(job_table) | self.kept
+        jobs = (*job_table.occupying(), *reserved.values())
         workloads = self.workloads(snapshot)
         machine = machine_of(
             snapshot, jobs, self.power(), self.queue.cluster.excluded_gpus(), self.node(), workloads
@@ -417,7 +419,7 @@ class LocalScheduler:
             running=tuple(
                 replace(
                     job,
-                    is_preemptible=job.is_preemptible and job.job not in self.kept,
+                    is_preemptible=job.is_preemptible and job.job not in reserved,
                     saved_at_seconds=self.saved_at(JobId(job.job)),
                 )
                 for job in machine.running

@@ -175,4 +175,5 @@ def located_jobs(
 
 def _ownership_order(row: AnyJob) -> tuple[int, bool, bool]:
     """Sort a job's latest owner last. The source of a move records the same epoch as its target."""
-    return row.get("epoch", 0), row["phase"] not in SENT_PHASES, row["phase"] != JobState.HELD
+    is_certain = row["phase"] not in (JobState.HELD, Phase.UNREADABLE)
+    return row.get("epoch", 0), row["phase"] not in SENT_PHASES, is_certain

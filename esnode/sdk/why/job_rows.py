@@ -82,7 +82,7 @@ def read_job_rows(endpoint: AgentEndpoint, subject: Subject) -> JobRows:
 def needs_reason(job: ClusterJob) -> bool:
     """Whether the job's state needs an explanation."""
     return (
-        job["phase"] in (Phase.QUEUED, JobState.HELD)
+        job["phase"] in (Phase.QUEUED, Phase.UNREADABLE, JobState.HELD)
         or job["state"] in UNSUCCESSFUL_JOB_STATES
         or bool(job.get("has_own_limit"))
         or (job["state"] == JobState.SUCCEEDED and bool(job.get("oom_warning")))

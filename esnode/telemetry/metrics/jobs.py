@@ -46,7 +46,7 @@ JOBS = (
         (
             "jobs",
             "gauge",
-            "Queued, running and migrated jobs of this node, by state.",
+            "Queued, running, migrated and unreadable jobs of this node, by state.",
             _each(lambda j: j.states),
         ),
     ),

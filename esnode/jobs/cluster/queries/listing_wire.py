@@ -411,8 +411,10 @@ def describe_listed(job: ListedJob) -> ListedJobRow:
     return row
 
 
-def _rank(job: ListedJob) -> tuple[int, bool]:
-    return job.epoch, job.phase not in (Phase.HANDED, JobState.HELD)
+def _rank(job: ListedJob) -> tuple[int, bool, bool]:
+    is_unreadable = job.phase == Phase.UNREADABLE  # its node may be either end of a move
+    is_owner = job.phase not in (Phase.HANDED, JobState.HELD) and not is_unreadable
+    return job.epoch, is_owner, is_unreadable
 
 
 def _text(text: str, characters_max: int) -> str:

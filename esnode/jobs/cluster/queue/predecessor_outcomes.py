@@ -39,11 +39,10 @@ def owner_of(records: Mapping[NodeId | None, PeerJobRecord]) -> tuple[NodeId | N
     """
     known = {node: row for node, row in records.items() if row.phase not in ("", Phase.DECLINED)}
     latest = max((row.epoch for row in known.values()), default=0)
-    return tuple(
-        node
-        for node, row in known.items()
-        if row.epoch == latest and row.phase in (*OWNED_PHASES, Phase.ENDED)
-    )[:1]
+    phases = {node: row.phase for node, row in known.items() if row.epoch == latest}
+    owners = [node for node, phase in phases.items() if phase in (*OWNED_PHASES, Phase.ENDED)]
+    unreadable = [node for node, phase in phases.items() if phase == Phase.UNREADABLE]
+    return tuple(owners or unreadable)[:1]
 
 
 def finding_of(record: PeerJobRecord) -> Finding:

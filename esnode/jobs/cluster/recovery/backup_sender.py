@@ -52,7 +52,7 @@ from esnode.jobs.model.predecessors import predecessors_of
 from esnode.jobs.model.records import TERMINAL_PURPOSES
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.process.runnable import named_paths
-from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.job_states import OPEN_PHASES, OWNED_PHASES, Phase
 from esnode.model.uncoded_text import BACKUP_PENDING
 
 _POLL_SECONDS = 5.0
@@ -233,8 +233,8 @@ class BackupSender:
         since = self.work.unix_now() - _RECENT_SECONDS
         if not self.peers.has_others():
             return
-        for job in self.work.job_table.held(*OWNED_PHASES, Phase.ENDED):
-            if job.is_held or (job.ended_unix_seconds or 0.0) > since:
+        for job in self.work.job_table.held(*OWNED_PHASES, Phase.UNREADABLE, Phase.ENDED):
+            if job.phase is not Phase.ENDED or (job.ended_unix_seconds or 0.0) > since:
                 record = JobBackup(
                     job=job.id, node="", epoch=job.epoch, resumes=job.resumes_count, is_closed=True
                 )
@@ -253,7 +253,7 @@ class BackupSender:
                 # Every earlier holder must learn of the stop, or a recovery could start the job.
                 record = self._backup_of(job, b"")
                 self._sent[job_id] = replace(sent, announced=record, failures=0)
-            elif job is None or has_ended or job.phase not in (*OWNED_PHASES, Phase.HANDED):
+            elif job is None or has_ended or job.phase not in OPEN_PHASES:
                 record = (sent.announced or sent.backup).closed(is_final=True)
                 del self._sent[job_id]
             else:

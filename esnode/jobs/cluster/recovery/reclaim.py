@@ -33,7 +33,6 @@ from cluster.migration.cancellation import is_cancellation
 from cluster.migration.commands import Reclaim
 from cluster.migration.messages import REASON_CHARACTERS_MAX
 from esnode.base.beat import next_snapshot
-from esnode.base.thread_pools import thread_pool
 from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.recovery.backups import JobBackup, recovery_records
 from esnode.jobs.cluster.recovery.outdated import OUTDATED_JOURNAL
@@ -49,7 +48,7 @@ from esnode.jobs.model.caller import update_count
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
 from esnode.jobs.model.records import AnyRecord, ReclaimedByPeer, Result
-from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.job_states import OPEN_PHASES, OWNED_PHASES, Phase
 from esnode.model.uncoded_text import is_limit_reason
 
 log = structlog.get_logger("esnode.jobs")
@@ -88,7 +87,7 @@ def may_take(command: Reclaim, records: Iterable[PeerJobRecord | None]) -> bool:
         record is not None
         and record.reclaimed_epoch == command.epoch
         and record.reclaimed_to in ("", command.to_node.hex())
-        and record.phase not in (*OWNED_PHASES, Phase.ENDED, Phase.HANDED)
+        and record.phase not in (*OPEN_PHASES, Phase.ENDED)
         and not record.is_busy
         and not has_superseded(record, command)
         for record in records
@@ -116,6 +115,8 @@ class OwnershipMonitor:
     """Jobs found at startup; None until the journal is loaded."""
     _reclaim_reported_at: dict[NodeId, float] = field(default_factory=dict)
     """When each peer first reported a reclaim. Monotonic: wall clocks often step after boot."""
+    _killed: set[JobId] = field(default_factory=set)
+    """The unreadable jobs whose processes were killed for a reclaim."""
     backup_of: Callable[[str], JobBackup | None] = lambda job: None
     """Returns this node's latest backup of a job."""
     roster: Callable[[], Sequence[PeerNode]] | None = None
@@ -259,11 +260,7 @@ class OwnershipMonitor:
         """Return whether the ownership recorded in the journal can be trusted."""
         boot_id = self.work.read_boot_id()
         path = self.work.journal.folder / BOOT
-        jobs = [
-            job
-            for job in self.work.job_table
-            if job.phase in (*OWNED_PHASES, Phase.HANDED) or job.is_resumable
-        ]
+        jobs = [job for job in self.work.job_table if job.phase in OPEN_PHASES or job.is_resumable]
         is_new_boot = await trio.to_thread.run_sync(_read_stored_boot_id, path) != boot_id
         if jobs and is_new_boot and not await self._is_confirmed_by_peer(jobs):
             return False
@@ -318,7 +315,11 @@ class OwnershipMonitor:
 
     async def _give_up_reclaimed(self) -> None:
         for job, command in self._reclaimed_away():
-            await self._give_up(job, command)
+            if job.phase is not Phase.UNREADABLE:
+                await self._give_up(job, command)
+            elif job.id not in self._killed:  # the later release will record the reclaim
+                await self.work.kill(job)
+                self._killed.add(job.id)
 
     async def _take_reclaimed(self) -> None:
         """Take over the jobs that an operator has reclaimed to this node.
@@ -438,9 +439,7 @@ class OwnershipMonitor:
             reason=f"an operator {action} while its node was off",
         )
         if await self._persist(record):
-            await trio.to_thread.run_sync(
-                self.work.adapter.kill, job, abandon_on_cancel=True, limiter=thread_pool(__name__)
-            )
+            await self.work.kill(job)
             self.notify("overtaken", job.id, record.reason)
             self.work.wake()
 

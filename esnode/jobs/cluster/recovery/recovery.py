@@ -209,6 +209,8 @@ def _has_job(record: PeerJobRecord, backup: JobBackup, powered_off: Collection[s
         return True
     if record.phase == Phase.ENDED:
         return record.epoch >= backup.epoch
+    if record.phase == Phase.UNREADABLE:  # the backup's own epoch belongs to the node that is off
+        return record.epoch > backup.epoch
     # A job that is `GONE` at the epoch of a reclaim was taken from the node, not sent by it.
     is_sent = record.phase == Phase.HANDED or (
         record.phase == Phase.GONE and backup.epoch < record.epoch != record.reclaimed_epoch

@@ -2,8 +2,6 @@
 energy.
 """
 
-from types import SimpleNamespace
-
 import pytest
 
 from cluster.base.structs import replace
@@ -11,6 +9,7 @@ from esnode.cli.jobs.submit.options import apply_gpu_models
 from esnode.jobs.cluster.queue.node_selection import rank
 from esnode.jobs.migration.machine_wire import decode_machine, encode_machine
 from esnode.jobs.model.job import Owner
+from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.learned_curves import LearnedCurves
 from esnode.jobs.placement.local_scheduler import LocalScheduler, explain_job
 from esnode.jobs.placement.machine import NodeName, PowerHeadroom, machine_of
@@ -117,7 +116,10 @@ def test_running_job_is_scored_with_its_own_watts_free(draw_watts):
     power = PowerHeadroom(cap_watts=1000, lowest_watts=680, spare_watts=0)
     scheduler = LocalScheduler(node=NodeName, power=lambda: power, boot_id=str)
 
-    explained = scheduler.explain(JOB, SimpleNamespace(occupying=lambda: [JOB]), snapshot, 0)
+    table = JobTable()
+    table.put(JOB)
+
+    explained = scheduler.explain(JOB, table, snapshot, 0)
 
     terms = {term["term"]: term["raw"] for term in explained["terms"]}
     assert terms["free watts"] >= 440 - 150
