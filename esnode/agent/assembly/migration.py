@@ -27,7 +27,7 @@ from esnode.jobs.cluster.evacuation.evacuation import Evacuator
 from esnode.jobs.cluster.evacuation.handover import QueueHandover
 from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
 from esnode.jobs.cluster.evacuation.room import ROOM, RoomRequests
-from esnode.jobs.cluster.queries.finding import FIND, JobFinder, own_records
+from esnode.jobs.cluster.queries.finding import FIND, JobFinder, answer_find
 from esnode.jobs.cluster.queries.free_gpus import FreeGpus
 from esnode.jobs.cluster.queries.gpu_listing import GPU_LIST, GpuLister
 from esnode.jobs.cluster.queries.listing import JobLister
@@ -261,7 +261,7 @@ def make_migration_service(
     cluster.serve(READINESS, replacer.answer)
     cluster.serve(BLOCKED_JOBS, blocked_jobs.answer)
     cluster.serve(LISTING, listing.answer)
-    cluster.serve(FIND, lambda peer, query: own_records(work, query))
+    cluster.serve(FIND, partial(answer_find, work))
     cluster.serve(CHECKPOINT, checkpoint_server.answer)
     cluster.serve(GPU_LIST, gpus.answer)
     cluster.serve(

@@ -2,7 +2,8 @@
 
 Brackets hold numbers only if they have a separator, and a number of several digits. Otherwise they
 are a set of characters, so ``lr-[12]`` and ``lr-[0-9]*`` mean what they do in a shell. A mistyped
-range, such as ``lr-[10..20]``, matches nothing: as a set it would select runs 1 and 2.
+range, such as ``lr-[10..20]`` or ``lr-[10;20]``, matches nothing: as a set it would select runs 1
+and 2.
 """
 
 import re
@@ -11,11 +12,12 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import NamedTuple
 
-_SEPARATOR = r"(?:[,:%\s-]|\.\.)"
-"""Only `,` and `-` are valid. The others come from the ranges of Slurm, Python and shells."""
-_NUMBERS = re.compile(
-    rf"\[(?=[^][]*{_SEPARATOR})(?=[^][]*[0-9]{{2}})([!^]?(?:[0-9]|{_SEPARATOR})+)\]"
-)
+_SEPARATOR = r"(?:[,-]|\.\.)"
+"""Only `,` and `-` are valid. The dots come from a shell's ranges."""
+_LIKE_NUMBERS = rf"(?=[^][]*{_SEPARATOR})(?=[^][]*[0-9]{{2}})!?(?:[0-9]|{_SEPARATOR})+"
+_NOT_IN_A_NAME = r"!?+[a-z0-9._,-]*+[^][]+"
+"""A set with a character that no name has. `[1,2]` means the same as a set and as a list."""
+_NUMBERS = re.compile(rf"\[({_LIKE_NUMBERS}|{_NOT_IN_A_NAME})\]")
 _RANGE = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
 _DIGITS = re.compile("[0-9]{1,9}")
 
@@ -33,7 +35,7 @@ def is_pattern(text: str) -> bool:
 
 
 def has_mistyped_range(pattern: str) -> bool:
-    """Whether a pattern has numbers in brackets that are no valid list of ranges."""
+    """Whether a pattern has brackets that are neither a list of ranges nor a valid set."""
     return not all(_parse(pattern)[1])
 
 
@@ -63,16 +65,22 @@ def _is_edge(in_name: str, in_pattern: str) -> bool:
 
 def _numbers_in(name: str, start: int, ranges: tuple[_Range, ...]) -> Iterator[tuple[int, int]]:
     """Yield each span of digits that is in one of the ranges."""
-    for begin in range(start, len(name)):
-        found = _DIGITS.match(name, begin)
-        for end in range(begin + 1, found.end() + 1) if found else ():
-            digits = name[begin:end]
-            number = int(digits)
-            if any(
-                first <= number <= last and digits == str(number).zfill(width)
-                for first, last, width in ranges
-            ):
+    for begin, end, number in _spans_of_digits(name):
+        for first, last, width in ranges if begin >= start else ():
+            if first <= number <= last and name[begin:end] == str(number).zfill(width):
                 yield begin, end
+                break
+
+
+@lru_cache(maxsize=16)
+def _spans_of_digits(name: str) -> tuple[tuple[int, int, int], ...]:
+    """Return each span with its number. Cached, because a name meets all patterns in turn."""
+    runs = filter(None, (_DIGITS.match(name, begin) for begin in range(len(name))))
+    return tuple(
+        (run.start(), end, int(name[run.start() : end]))
+        for run in runs
+        for end in range(run.start() + 1, run.end() + 1)
+    )
 
 
 @lru_cache(maxsize=4096)

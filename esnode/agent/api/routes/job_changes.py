@@ -1,6 +1,7 @@
 """Serves the requests that change a job's time limit, or many jobs at once."""
 
 import json
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Annotated, Literal
 
@@ -12,8 +13,10 @@ from esnode.agent.api.request_body import BadRequest, json_body
 from esnode.agent.api.web import Request
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.matching import select_in_thread
 from esnode.jobs.model.ids import JobId
-from esnode.jobs.model.job import Owner
+from esnode.jobs.model.job import Job, Owner
+from esnode.jobs.model.name_patterns import matches_name
 from esnode.jobs.model.references import is_in_selection
 from esnode.jobs.model.spec import PRIORITY_MAX
 from esnode.jobs.model.time_limits import LIMIT_SECONDS_MAX
@@ -68,14 +71,24 @@ async def change_many(
     """Apply a request that is authorized for the jobs of `owner`."""
     change = await _body_as(request, _Change)
 
-    def select() -> list[JobId]:
-        return [
-            job.id
+    def candidates() -> Iterator[Job]:
+        return (
+            job
             for job in workloads.job_table
             if (job.awaits_resume if change.state == "stopped" else job.is_held)
             and (job.owner.uid, job.owner.user) == (owner.uid, owner.user)
-            and is_in_selection(job.name, job.phase, change.names, change.state)
-        ]
+            and is_in_selection(job.name, job.phase, (), change.state)
+        )
+
+    def is_named(name: str) -> bool:
+        return any(matches_name(pattern, name) for pattern in change.names)
+
+    names: set[str] = set()
+    if change.names:
+        names = set(await select_in_thread({job.name for job in candidates()}, is_named))
+
+    def select() -> list[JobId]:
+        return [job.id for job in candidates() if not change.names or job.name in names]
 
     warning = None
     if change.time_limit is not None:

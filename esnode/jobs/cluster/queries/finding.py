@@ -5,12 +5,14 @@ Peers reveal no more than `GET /v1/jobs` shows without authentication.
 
 import re
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import trio
 
+from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.identity.chains import NodeIdentity
 from esnode.federation.calls import Call
 from esnode.federation.codecs import as_json
 from esnode.federation.fanout import NODE_SECONDS, by_name, unique_name
@@ -18,8 +20,10 @@ from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.federation.service import refusal_code
 from esnode.jobs.cluster.queries.document import describe_cluster_jobs
 from esnode.jobs.cluster.queries.listing import JobLister
+from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.document import summarize
 from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.matching import select_in_thread
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.job_query import JobQuery
 from esnode.jobs.model.name_patterns import is_pattern
@@ -31,16 +35,41 @@ _MANY_JOBS_SECONDS = 10.0
 """A node describes about 10,000 jobs a second."""
 
 
-def own_records(work: WorkloadManager, query: JobQuery) -> list[JobRecord]:
-    """Return this node's records that a query selects."""
-    jobs = [
-        job
-        for job in work.job_table
-        if query.selects(job.id, job.name, job.owner.user or str(job.owner.uid), job.phase)
-    ]
+async def own_records(work: WorkloadManager, query: JobQuery) -> list[JobRecord]:
+    """Return this node's records that a query selects. Raises `JobRefused`."""
+    selected = await _selected(
+        query,
+        work.job_table,
+        lambda job: (job.id, job.name, job.owner.user or str(job.owner.uid), job.phase),
+    )
+    # A job can have changed meanwhile, or been forgotten.
+    jobs = [job for earlier in selected if (job := work.job_table.get(earlier.id))]
     if query.limit:
         jobs = sorted(jobs, key=lambda job: (job.is_held, job.id))[-query.limit :]
     return [_describe(work, job) for job in jobs]
+
+
+async def answer_find(
+    work: WorkloadManager, peer: NodeIdentity, query: JobQuery
+) -> list[JobRecord]:
+    """Serve a peer's query."""
+    try:
+        return await own_records(work, query)
+    except JobRefused as refused:
+        raise PeerFault(str(refused)) from None
+
+
+async def _selected[Item](
+    query: JobQuery, jobs: Iterable[Item], fields_of: Callable[[Item], tuple[str, str, str, str]]
+) -> list[Item]:
+    """`fields_of` gives the arguments of `JobQuery.selects`. One name never waits for a thread."""
+
+    def is_selected(job: Item) -> bool:
+        return query.selects(*fields_of(job))
+
+    if is_pattern(query.words) or len(query.words.split()) > 1:
+        return await select_in_thread(jobs, is_selected)
+    return list(filter(is_selected, jobs))
 
 
 def _describe(work: WorkloadManager, job: Job) -> JobRecord:
@@ -81,7 +110,7 @@ class JobFinder:
         name = own.name if own else socket.gethostname().lower()
         _add(
             found,
-            own_records(self.work, query),
+            await own_records(self.work, query),
             {"node": found["node"], "name": name, "trouble": ""},
         )
         if own is None:
@@ -124,12 +153,10 @@ class JobFinder:
         except PeerRequestFailed:  # this node has just left the cluster
             return
         troubled = {node["node"]: node for node in listing["nodes"] if node["trouble"]}
-        found["held"] = [
-            job
-            for job in listing["jobs"]
-            if job["node"] in troubled
-            and query.selects(job["id"], job["name"], job["user"], job["phase"])
-        ]
+        held = [job for job in listing["jobs"] if job["node"] in troubled]
+        found["held"] = await _selected(
+            query, held, lambda job: (job["id"], job["name"], job["user"], job["phase"])
+        )
         silent = {node["node"] for node in found["silent_nodes"]}
         for node_id in dict.fromkeys(job["node"] for job in found["held"]):
             if node_id not in silent:  # it was removed

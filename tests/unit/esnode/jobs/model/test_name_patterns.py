@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from esnode.base.inputs.ranges import expand_names
-from esnode.jobs.model.name_patterns import matches_name
+from esnode.jobs.model.name_patterns import has_mistyped_range, matches_name
 
 SWEEP = [f"lr-{number}" for number in range(1, 131)]
 
@@ -36,10 +36,31 @@ def test_a_range_selects_whole_numbers(pattern, numbers):
 
 
 @pytest.mark.parametrize(
+    "brackets",
+    ["[10\u201312]", "[10;12]", "[10 12]", "[1:5]", "[1|2]", "[1\u20133]", "[^12]", "[[:digit:]]"],
+)
+def test_brackets_with_a_character_that_no_name_has_are_refused(brackets):
+    assert has_mistyped_range(f"lr-{brackets}")
+    assert numbers_of(f"lr-{brackets}") == numbers_of(f"lr-{brackets}*") == []
+
+
+@pytest.mark.parametrize(
     "pattern",
-    ["lr-[1-3]", "lr-[12]", "lr-[135]", "lr-[0-9]*", "l[qr]-?", "[", "lr-[!12]", "lr-[12.]*"],
+    [
+        "lr-[1,3]",
+        "lr[_.-]1",
+        "lr-[1-3]",
+        "lr-[12]",
+        "lr-[135]",
+        "lr-[0-9]*",
+        "l[qr]-?",
+        "[",
+        "lr-[!12]",
+        "lr-[12.]*",
+    ],
 )
 def test_a_set_of_characters_keeps_its_meaning(pattern):
+    assert not has_mistyped_range(pattern)
     assert numbers_of(pattern) == [int(name[3:]) for name in SWEEP if fnmatchcase(name, pattern)]
 
 
