@@ -17,7 +17,6 @@ from esnode.jobs.inventory.metering import metrics_url_of
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.process.user_access import read_as
 
-_VARIABLE = "LLAMA_API_KEY"
 _HEADER_VALUE = re.compile(r"[!-~][ -~]*")
 """The error about any other value would quote the key."""
 
@@ -71,20 +70,22 @@ def _launches(url: str, owner: Owner, submitted: _Launch) -> list[_Launch]:
 
 def _key_lists(launch: _Launch, owner: Owner) -> Iterator[str]:
     """Yield each value that may hold keys, which commas separate."""
-    yield from _values(launch.words, "--api-key")
-    yield from _values(launch.words, _VARIABLE)  # as in `docker run -e NAME=VALUE`
-    yield launch.environment.get(_VARIABLE, "")
-    for path in _values(launch.words, "--api-key-file"):
+    yield from _values(launch, "--api-key", "LLAMA_API_KEY")
+    for path in _values(launch, "--api-key-file", "LLAMA_ARG_API_KEY_FILE"):
         with suppress(FolderHung):
             content = b"".join(read_as(owner, [os.path.join(launch.folder, path)]).values())
             lines = content.decode(errors="replace").splitlines()
             yield from (line for line in lines if not line.startswith("#"))
 
 
-def _values(words: Sequence[str], name: str) -> Iterator[str]:
-    """Yield the values of `NAME=VALUE`, and for an option also those of `NAME VALUE`."""
-    for word, following in zip(words, (*words[1:], ""), strict=False):
-        if word == name and name.startswith("--"):
-            yield following
-        elif word.startswith(f"{name}="):
+def _values(launch: _Launch, option: str, variable: str) -> Iterator[str]:
+    """Yield the values of one setting. llama.cpp takes `_` for `-` in an option's name."""
+    for word, following in zip(launch.words, (*launch.words[1:], ""), strict=False):
+        name, equals, value = word.partition("=")
+        if name.replace("_", "-") == option:
+            yield value if equals else following
+    for word in launch.words:  # as in `docker run -e NAME=VALUE`
+        if word.startswith(f"{variable}="):
             yield word.partition("=")[2]
+    if variable in launch.environment:
+        yield launch.environment[variable]

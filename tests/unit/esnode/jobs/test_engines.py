@@ -82,7 +82,11 @@ def keyed_job(url, command=("serve", "--api-key", "k1"), **fields):
         ("serve --api-key k1,k2", ()),
         ("serve --api-key=k1", ()),
         ("serve --api-key-file keys", ()),
+        ("serve --api_key k1", ()),
+        ("serve --api_key_file keys", ()),
         ("serve", (("LLAMA_API_KEY", "k1"),)),
+        ("serve", (("LLAMA_ARG_API_KEY_FILE", "keys"),)),
+        ("env LLAMA_ARG_API_KEY_FILE=keys serve", ()),
         ("docker run -e LLAMA_API_KEY=k1 image", ()),
     ],
 )
