@@ -245,6 +245,7 @@ def _gpu_capacity(
         holder_name=jobs[0].name if jobs else "",
         reports_process_memory=reports_process_memory(reading),
         takes_one_process=reading.takes_one_process,
+        takes_one_user=reading.has_mps_server,
         margin_celsius=reading.temperature_margin_celsius,
         draw_watts=lowest if has_cap else reading.power_watts,
         promised_watts=promised,

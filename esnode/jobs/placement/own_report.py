@@ -234,6 +234,7 @@ def _shared_gpus(machine: NodeCapacity) -> tuple[SharedGpu, ...]:
             uuid=report_text(gpu.uuid),
             left_bytes=(left_bytes(gpu) or 0) // _MEMORY_STEP_BYTES * _MEMORY_STEP_BYTES,
             users=tuple(sorted({share.user for share in gpu.shares})),
+            takes_one_user=gpu.takes_one_user,
         )
         for gpu in reversed(machine.gpus)
         if gpu.is_shared and not unsuitable(any_gpu, gpu)

@@ -277,9 +277,12 @@ class GpuReading:
     @property
     def takes_one_process(self) -> bool:
         """Whether the driver refuses a second process. An MPS server admits many clients."""
-        names = (process.name or "" for process in self.processes or ())
-        has_mps = any(name.startswith(MPS_SERVER) for name in names)
-        return self.compute_mode == EXCLUSIVE and not has_mps
+        return self.compute_mode == EXCLUSIVE and not self.has_mps_server
+
+    @property
+    def has_mps_server(self) -> bool:
+        """Whether NVIDIA's Multi-Process Service runs on the GPU."""
+        return any((process.name or "").startswith(MPS_SERVER) for process in self.processes or ())
 
     @property
     def slowdown_reasons(self) -> tuple[str, ...] | None:

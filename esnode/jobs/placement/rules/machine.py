@@ -62,6 +62,8 @@ class GpuCapacity:
     """Without that, a shared job that exceeds its memory cannot be found, so none may join."""
     takes_one_process: bool = False
     """The driver refuses a second process, so no job may join."""
+    takes_one_user: bool = False
+    """Under MPS, another user's program would wait until this user's programs have ended."""
     is_set_aside: bool = False
     """The GPU is idle but reserved for a queued job."""
     yields_above: int | None = None

@@ -107,6 +107,11 @@ class SharedGpu(msgspec.Struct, frozen=True, array_like=True):
     left_bytes: _Bytes
     """The most memory that one more job may declare."""
     users: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=USERS_MAX)]
+    takes_one_user: bool = False
+
+    def admits(self, user: str, *, may_add_gpu: bool) -> bool:
+        """Whether a user's job may join. Without `may_add_gpu`, the user must have a job here."""
+        return self.users == (user,) if self.takes_one_user else may_add_gpu or user in self.users
 
 
 class QueueReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

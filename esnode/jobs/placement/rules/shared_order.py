@@ -82,7 +82,7 @@ class SharedOrder:
         for node, gpus in self.gpus.items():
             for gpu in reversed(gpus[ahead.awaited[node] :]):
                 left_bytes = gpu.left_bytes - ahead.promised_bytes[node, gpu.uuid]
-                if left_bytes >= declared_bytes and (may_add_gpu or user in gpu.users):
+                if left_bytes >= declared_bytes and gpu.admits(user, may_add_gpu=may_add_gpu):
                     yield left_bytes, node, gpu.uuid
 
 

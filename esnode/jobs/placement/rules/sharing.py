@@ -68,6 +68,8 @@ def why_not_joinable(request: ResourceRequest, gpu: GpuCapacity) -> str:
         return f"is used by {gpu.foreign}"
     if gpu.takes_one_process:
         return "takes only one process, because its compute mode is EXCLUSIVE_PROCESS"
+    if gpu.takes_one_user and any(share.user != request.user for share in gpu.shares):
+        return "has another user's jobs under MPS, which serves one user at a time"
     if left is None:
         return "does not report memory per process, which sharing needs"
     if len(gpu.shares) >= SHARED_JOBS_MAX:

@@ -149,6 +149,20 @@ def test_freed_room_is_kept_for_the_first_job_of_any_node(left_gb, kept):
     assert [order.kept_gpus(job.job, "n2", 30 * GB) for job in sweep.jobs] == kept
 
 
+def test_room_under_mps_is_not_promised_to_another_user():
+    room = SharedGpu("g0", 35 * GB, ("sweep",), takes_one_user=True)
+    reports = {
+        "n1": QueueReport(groups=(group("other", 1, shared_bytes=30 * GB),)),
+        "n2": QueueReport(gpu_count=1, shared_gpus=(room,)),
+    }
+
+    order = plan_sharing(reports, QueueRules(), plan_queue(reports, QueueRules()))
+
+    assert not order.joins
+    assert order.nodes_with_room("other0", "other", 30 * GB, may_add_gpu=True) == []
+    assert order.nodes_with_room("other0", "sweep", 30 * GB, may_add_gpu=True) == ["n2"]
+
+
 def test_an_exclusive_gpu_takes_one_shared_job():
     gpus = gpu(0, takes_one_process=True), gpu(1, takes_one_process=True)
 

@@ -14,11 +14,13 @@ from tests.support.builders.gpu_machines import gpu, machine
 GB = 10**9
 
 
-def place_five(snapshot, declared_bytes=10 * GB):
+def place_five(snapshot, declared_bytes=10 * GB, users=("ada",) * 5):
     node = machine_of(snapshot, (), PowerHeadroom(), {}, NodeName())
     requests = [
-        ResourceRequest(job=name, gpu_count=1, gpu_memory_bytes=declared_bytes, is_shared=True)
-        for name in "abcde"
+        ResourceRequest(
+            job=name, user=user, gpu_count=1, gpu_memory_bytes=declared_bytes, is_shared=True
+        )
+        for name, user in zip("abcde", users, strict=True)
     ]
     decisions = decide(requests, [node], PreemptionHistory(), 0.0)
     return sum(isinstance(decision, Placed) for decision in decisions)
@@ -35,6 +37,15 @@ def test_an_mps_server_admits_many_jobs_in_the_exclusive_mode():
     server = GpuProcess(pid=7, kind="compute", name="nvidia-cuda-mps", memory_used_bytes=30 * 2**20)
 
     assert place_five(machine(gpu(0, compute_mode="EXCLUSIVE_PROCESS", processes=(server,)))) == 5
+
+
+@pytest.mark.parametrize("mode", ["DEFAULT", "EXCLUSIVE_PROCESS"])
+def test_under_mps_a_job_joins_only_the_jobs_of_its_own_user(mode):
+    server = GpuProcess(pid=7, kind="compute", name="nvidia-cuda-mps", memory_used_bytes=30 * 2**20)
+    users = "ada", "bob", "ada", "bob", "ada"
+
+    assert place_five(machine(gpu(0, compute_mode=mode, processes=(server,))), users=users) == 3
+    assert place_five(machine(gpu(0)), users=users) == 5
 
 
 @pytest.mark.parametrize(("available_gb", "count"), [(120, 3), (70, 2)])
