@@ -164,7 +164,6 @@ def test_equal_data_resumes_in_a_fresh_interpreter_with_another_hash_seed(job, s
 def test_workers_of_a_fork_server_resume_exactly(job, server):
     """Python 3.14 starts a loader's workers that way, and they import the script again."""
     job.server = FreshInterpreters(server)
-    job.variables["START_METHOD"] = "forkserver"
     command = PROGRAMS / "lightning_fit.py", "--workers=1", "--steps=12"
     expected = job.undisturbed(*command).weights
     job.stopped_after("step 5", *command)

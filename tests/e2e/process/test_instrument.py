@@ -284,10 +284,12 @@ def test_folder_without_room_beside_it_looks_empty_to_the_script(runs):
     assert runs.start(listing).finish().output == "[]\n"
 
 
-def test_program_can_still_terminate_its_own_children(runs):
+@pytest.mark.parametrize("start_method", [None, "fork"], ids=["default", "fork"])
+def test_program_can_still_terminate_its_own_children(runs, start_method):
     program = (
         "import multiprocessing, time\n"
-        "child = multiprocessing.get_context('fork').Process(target=time.sleep, args=[3600])\n"
+        f"multiprocessing.set_start_method({start_method!r})\n"
+        "child = multiprocessing.Process(target=time.sleep, args=[3600])\n"
         "child.start(); child.terminate(); child.join(); print('child', child.exitcode)"
     )
 

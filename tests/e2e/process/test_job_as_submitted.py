@@ -24,8 +24,8 @@ import multiprocessing, settings
 def rate():
     return RATE
 if __name__ == "__main__":
-    with multiprocessing.get_context("spawn").Pool(1) as workers:
-        print(__file__, settings.SEED, rate(), workers.apply(rate))
+    with multiprocessing.Pool(1) as forked, multiprocessing.get_context("spawn").Pool(1) as spawned:
+        print(__file__, settings.SEED, rate(), *{forked.apply(rate), spawned.apply(rate)})
 """
 
 

@@ -13,7 +13,7 @@ AWAIT_EXEC = 'until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done'
 POPEN = "import subprocess; [subprocess.Popen(['sleep', '600']) for _ in range(2)]"
 POOL = """
 import multiprocessing
-with multiprocessing.get_context("spawn").Pool(1) as pool:
+with multiprocessing.get_context({!r}).Pool(1) as pool:
     print(pool.map(abs, [1]))
 """
 TWO = "the agent stopped 2 processes that were still running: sleep (2)"
@@ -37,7 +37,8 @@ ONE = "the agent stopped 1 process that was still running: sleep"
             "",
             id="log filter",
         ),
-        pytest.param([sys.executable, "-c", POOL], "", id="resource tracker"),
+        pytest.param([sys.executable, "-c", POOL.format("spawn")], "", id="resource tracker"),
+        pytest.param([sys.executable, "-c", POOL.format(None)], "", id="fork server"),
     ],
 )
 def test_job_succeeds_and_names_what_was_stopped(tmp_path, groups, command, named):

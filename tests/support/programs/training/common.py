@@ -6,7 +6,6 @@ that PAUSE_FOLDER names has a file named like a printed line, the program waits 
 
 import argparse
 import hashlib
-import multiprocessing
 import os
 import sys
 import time
@@ -15,9 +14,6 @@ import torch
 
 VOCABULARY = 32
 TOKENS = 8
-
-# Most of these programs have no main guard, which the default of Python 3.14 would need.
-multiprocessing.set_start_method(os.environ.get("START_METHOD", "fork"), force=True)
 
 
 def argument_parser():

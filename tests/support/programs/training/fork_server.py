@@ -5,6 +5,7 @@ in JSON. The server answers with the process id, and later with the exit code.
 """
 
 import atexit
+import functools
 import gc
 import importlib
 import json
@@ -12,6 +13,8 @@ import multiprocessing
 import os
 import runpy
 import sys
+
+import spare_python
 
 
 def serve():
@@ -55,6 +58,19 @@ def reseed():
     seeds.seed_numpy(importlib.import_module("numpy.random"))
 
 
+@functools.cache
+def prepare_process(_pid):
+    """Give a process the interpreter's default start method, even if it is a forked rank."""
+    multiprocessing.set_start_method(None, force=True)
+    spare_python.prepare()
+
+
+def run_script(run_path, *arguments, **keywords):
+    if keywords.get("run_name") == "__main__":
+        prepare_process(os.getpid())
+    return run_path(*arguments, **keywords)
+
+
 def run(request):
     os.setsid()
     os.chdir(request["folder"])
@@ -65,9 +81,8 @@ def run(request):
     sys.argv = request["arguments"]
     # As at the start of a Python. Older hooks have no such step.
     getattr(sys.modules["esnode_hook.startup"], "take_out_state", lambda: None)()
-    # As before Python 3.14. Most scripts have no main guard, and a new Python imports for seconds.
-    multiprocessing.set_start_method("fork", force=True)
     reseed()
+    runpy.run_path = functools.partial(run_script, runpy.run_path)  # torchrun's ranks use it too
     runpy.run_path(sys.argv[0], run_name="__main__")
     # Unloading the frameworks would take longer than the training.
     atexit._run_exitfuncs()

@@ -86,28 +86,29 @@ def data():
     return torch.utils.data.DataLoader(rows, parts.BATCH, **options), validation
 
 
-random.seed(0)
-if "reseeded" in FEATURES:
-    torch.seed()
-callbacks = [ModelCheckpoint(monitor="score")]
-callbacks += [Average()] * ("average" in FEATURES)
-callbacks += [AverageModel()] * ("average-model" in FEATURES)
-callbacks += [Freeze()] * ("freeze" in FEATURES)
-callbacks += [Schedule()] * ("iterator" in FEATURES)
-callbacks += [EarlyStopping("score", mode="max", patience=2)] * ("early-stop" in FEATURES)
-trainer = lightning.Trainer(
-    max_epochs=5, default_root_dir="out", log_every_n_steps=1, callbacks=callbacks, **QUIET
-)
-model = Measured() if "torchmetrics" in FEATURES else Regression()
-if "compiled" in FEATURES:
-    model.layers = torch.compile(model.layers, backend="eager")
-if "datamodule" in FEATURES or "file" in FEATURES:
-    trainer.fit(model, FromFile() if "file" in FEATURES else Rows())
-else:
-    trainer.fit(model, *data())
-parts.common.report("trained")
-parts.record_lightning("case", trainer)
-for callback in callbacks:
-    if isinstance(callback, (Average, AverageModel)):
-        layers = getattr(callback, "layers", model)
-        parts.record("callback", layers, average=getattr(callback, "average", None))
+if __name__ == "__main__":
+    random.seed(0)
+    if "reseeded" in FEATURES:
+        torch.seed()
+    callbacks = [ModelCheckpoint(monitor="score")]
+    callbacks += [Average()] * ("average" in FEATURES)
+    callbacks += [AverageModel()] * ("average-model" in FEATURES)
+    callbacks += [Freeze()] * ("freeze" in FEATURES)
+    callbacks += [Schedule()] * ("iterator" in FEATURES)
+    callbacks += [EarlyStopping("score", mode="max", patience=2)] * ("early-stop" in FEATURES)
+    trainer = lightning.Trainer(
+        max_epochs=5, default_root_dir="out", log_every_n_steps=1, callbacks=callbacks, **QUIET
+    )
+    model = Measured() if "torchmetrics" in FEATURES else Regression()
+    if "compiled" in FEATURES:
+        model.layers = torch.compile(model.layers, backend="eager")
+    if "datamodule" in FEATURES or "file" in FEATURES:
+        trainer.fit(model, FromFile() if "file" in FEATURES else Rows())
+    else:
+        trainer.fit(model, *data())
+    parts.common.report("trained")
+    parts.record_lightning("case", trainer)
+    for callback in callbacks:
+        if isinstance(callback, (Average, AverageModel)):
+            layers = getattr(callback, "layers", model)
+            parts.record("callback", layers, average=getattr(callback, "average", None))

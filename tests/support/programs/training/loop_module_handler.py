@@ -33,7 +33,7 @@ def main():
     parser.add_argument("--devices", type=int, default=0, help="ranks that Fabric is to start")
     parser.add_argument("--start-method", help="of multiprocessing, instead of Python's default")
     options = parser.parse_args()
-    multiprocessing.set_start_method(options.start_method or None, force=True)
+    multiprocessing.set_start_method(options.start_method or None)
     if options.devices:
         from lightning.fabric import Fabric
 

@@ -22,8 +22,9 @@ def timed(name):
     setattr(TrainingCall, name, method)
 
 
-timed("_save")
-timed("_write_state")
-model = transformers.GPT2LMHeadModel(transformers.GPT2Config(n_layer=6))
-options = common.argument_parser().parse_args()
-trainer_parts.make_trainer(options, model, max_steps=2, save_strategy="no").train()
+if __name__ == "__main__":
+    timed("_save")
+    timed("_write_state")
+    model = transformers.GPT2LMHeadModel(transformers.GPT2Config(n_layer=6))
+    options = common.argument_parser().parse_args()
+    trainer_parts.make_trainer(options, model, max_steps=2, save_strategy="no").train()

@@ -7,4 +7,4 @@ import sys
 import trainer_parts  # noqa: F401 - loads transformers
 
 sys.modules["transformers"].__version__ = "99.0.0"
-runpy.run_path(os.path.join(os.path.dirname(__file__), "trainer.py"))
+runpy.run_path(os.path.join(os.path.dirname(__file__), "trainer.py"), run_name="__main__")

@@ -5,13 +5,14 @@ import atexit
 import common
 import trainer_parts
 
-options = common.argument_parser().parse_args()
-model = trainer_parts.tiny_model()
-atexit.register(common.report, "published at exit")
-try:
-    for _ in range(2):
-        output = trainer_parts.make_trainer(options, model).train()
-        common.report(f"returned at {output.global_step}")
-        common.report_weights(model)
-finally:
-    common.report("published")
+if __name__ == "__main__":
+    options = common.argument_parser().parse_args()
+    model = trainer_parts.tiny_model()
+    atexit.register(common.report, "published at exit")
+    try:
+        for _ in range(2):
+            output = trainer_parts.make_trainer(options, model).train()
+            common.report(f"returned at {output.global_step}")
+            common.report_weights(model)
+    finally:
+        common.report("published")

@@ -147,6 +147,8 @@ def replace_images():
         original(self, *arguments, **keywords)
 
     loader.__init__ = init_loader
+    # These examples have no main guard, and their data exists only through the patches above.
+    torch.multiprocessing.set_start_method("fork", force=True)
 
 
 def seed_environments():
