@@ -38,7 +38,7 @@ use no memory.
 
 _WAY = r"(?P<way>rx|tx)"
 _QUEUE = r"(?P<queue>\d+)"
-_WORD = r"(?P<word>\w*(?:drop|discard)\w*)"
+_WORD = r"(?P<word>(?=\w*(?:drop|discard))\w++)"
 # Examples, in order: "rx_queue_0_drops", "[0]: rx_discards" and "rx_dropped_pkt[0]".
 _LOSSES = (
     re.compile(rf"{_WAY}(?:_queue_|_|-|q)?{_QUEUE}[_.]{_WORD}"),

@@ -247,8 +247,6 @@ def find_power_fault(watts: float) -> str | None:
     return None
 
 
-# A "label: value" line, such as "Instantaneous power reading:   220 Watts".
-_DCMI_LINE = re.compile(r"^\s*([A-Za-z ]+?)\s*:\s*(.*?)\s*$", re.MULTILINE)
 _DCMI_LABELS = {
     "now": "instantaneous power reading",
     "minimum": "minimum during sampling period",
@@ -262,7 +260,9 @@ def parse_dcmi(text: str) -> DcmiPowerReading | Absence:
 
     BMCs report an unknown draw as 0 W or as deactivated measurement; both become an absence.
     """
-    lines = {match[1].lower(): match[2] for match in _DCMI_LINE.finditer(text)}
+    # A line has a label and a value, as in "Instantaneous power reading:   220 Watts".
+    pairs = (line.partition(":") for line in text.splitlines())
+    lines = {label.strip().lower(): value.strip() for label, colon, value in pairs if colon}
     values: dict[str, float | None] = {}
     for key, label in _DCMI_LABELS.items():
         number, _, unit = lines.get(label, "").partition(" ")

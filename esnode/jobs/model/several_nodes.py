@@ -83,7 +83,7 @@ def _starts_every_rank(code: str, world_sizes: set[str]) -> bool:
     start, end = assignments[0].start(), assignments[-1].start()
     if len(ranks) == 1 and (variable := _VARIABLE.fullmatch(assignments[0][1])):
         name = variable[1] or variable[3]
-        loop = re.search(rf"(?s)\bfor {name} in ([^;\n]*).*?\bdone\b", code)
+        loop = re.search(rf"(?s)\bfor {name} in ([^;\n]*+).*?\bdone\b", code)
         if loop is None:
             return False
         ranks = _loop_values(loop[1].strip(), int(size))

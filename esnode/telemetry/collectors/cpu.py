@@ -20,7 +20,9 @@ from esnode.model.readings.host import (
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.root import HostRoot, note_missing, read_section
 
-CPU_CHIPS = re.compile(r"coretemp|k8temp|k10temp|zenpower|via_cputemp|.*cpu.*thermal.*|.*cputemp.*")
+CPU_CHIPS = re.compile(
+    r"coretemp|k8temp|k10temp|zenpower|via_cputemp|(?>.*?cpu).*thermal.*|.*cputemp.*"
+)
 """hwmon drivers of processors: Intel, AMD, VIA, and the thermal zones of Arm boards."""
 
 _CPU_ZONES = re.compile(r".*(cpu|pkg|package|soc|core).*|acpitz", re.IGNORECASE)

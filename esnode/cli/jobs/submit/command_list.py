@@ -18,7 +18,7 @@ _SHELL_CHARACTERS = frozenset("|&;<>()$`*?[{~")
 _SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`")
 _SETS_UP_SHELL = re.compile(
-    r"""(?:\w+=\S*\s*)*
+    r"""(?:\w+=\S*\s*)*+  # without the +, each = in a value doubles the time
     (?: (?:export|declare|unset|set|shopt|alias|ulimit|umask|cd|pushd|popd)(?:\s.*)?
       | (?:deactivate|workon)(?:\s.*)?
       | (?:conda|mamba|micromamba|pyenv)\s+(?:de)?activate(?:\s.*)?

@@ -64,6 +64,12 @@ def test_a_line_that_runs_a_program_is_accepted(tmp_path, line):
     assert len(words_of(tmp_path, line.encode())) == 1
 
 
+def test_a_variable_may_hold_many_flags(tmp_path):
+    flags = " ".join(f"--xla_gpu_enable_option_{number}=true" for number in range(24))
+
+    assert len(words_of(tmp_path, f'XLA_FLAGS="{flags}" python train.py'.encode())) == 1
+
+
 @pytest.mark.parametrize(
     ("text", "error"),
     [
