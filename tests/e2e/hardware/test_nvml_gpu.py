@@ -1,11 +1,12 @@
 """On a real GPU, NVML's readings are plausible. These tests change nothing on the device.
 
-Skipped where there is none. On a machine that has one: `pytest tests/e2e/hardware`.
+They only read, so they run wherever there is a GPU, even a busy one.
 """
 
 import time
 from collections.abc import Iterator
 
+import pynvml
 import pytest
 
 from esnode.base.clock import monotonic_seconds
@@ -13,19 +14,23 @@ from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.device_files import own_device_files
 from esnode.drivers.nvml import NvmlDriver
 from esnode.model.readings.gpu import GpuIdentity
+from tests.support.harness.gpu_machines.read_only_nvml import guard_lookup
 
 pytestmark = pytest.mark.gpu
 
 
 @pytest.fixture(scope="module")
-def driver() -> Iterator[NvmlDriver]:
-    nvml = NvmlDriver()
-    try:
-        nvml.discover()
-    except DriverUnavailable as error:
-        pytest.skip(f"no NVIDIA GPU here: {error}")
-    yield nvml
-    nvml.release()
+def driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NvmlDriver]:
+    lookup = guard_lookup(pynvml._nvmlGetFunctionPointer, tmp_path_factory.mktemp("guard"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(pynvml, "_nvmlGetFunctionPointer", lookup)
+        nvml = NvmlDriver()
+        try:
+            nvml.discover()
+        except DriverUnavailable as error:
+            pytest.skip(f"no NVIDIA GPU here: {error}")
+        yield nvml
+        nvml.release()
 
 
 @pytest.fixture

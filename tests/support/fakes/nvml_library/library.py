@@ -164,12 +164,12 @@ class NvmlLibrary:
 
     def read(self, name: str) -> str | None:
         """Return a name's current value, which a process may have set, as with a power limit."""
-        found = [
-            line.partition(" =")[2].strip()
-            for line in self._path.read_text().splitlines()
-            if line.partition(" =")[0] == name
-        ]
-        return (found[-1] or None) if found else None
+        return self.values().get(name) or None
+
+    def values(self) -> dict[str, str]:
+        """Return every name's current value. `changed_by` is the last process that has written."""
+        lines = (line.partition(" =") for line in self._path.read_text().splitlines())
+        return {name: text.strip() for name, _, text in lines}
 
     def set_load(
         self, gpu: int, watts: float, *, is_throttled: bool, megahertz: int = 1980

@@ -163,6 +163,8 @@ int enter(const char *function, Handle handle, struct device *device)
 {
     uintptr_t number = (uintptr_t)handle;
     char scope[32];
+    if (strstr(function, "DeviceSet") || strstr(function, "DeviceReset"))
+        state_set((unsigned long long)getpid(), "changed_by");
     int code = enter_library(function);
     if (code)
         return code;
