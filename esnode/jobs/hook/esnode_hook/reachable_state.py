@@ -298,7 +298,8 @@ def _item_setter(collection: Any, key: Any) -> Callable[[Any], object]:
 
 
 def _items(value: Any) -> Iterator[_Child]:
-    for base in (dict, FROZEN_DICT, list, tuple, collections.deque):
+    bases: tuple[Any, ...] = (dict, FROZEN_DICT, list, tuple, collections.deque)
+    for base in bases:
         if issubclass(type(value), base):
             if base.__len__(value) > _ITEMS_MAX:
                 raise OverflowError
