@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
-from cluster.base.files import atomic_write, sync_folder
+from cluster.base.files import atomic_write, is_present, sync_folder
 from cluster.base.log_records import frame, holds_record, salvage, split
 from cluster.base.reserve import add_log, append_with_reserve
 from cluster.base.structs import dataclass
@@ -81,7 +81,7 @@ class RecordLog:
         """
         add_log(self.path)
         with _translate_os_errors(self.path):
-            if not self.path.exists():
+            if not is_present(self.path):
                 return LoadedLog(records=(), cut_bytes=0)
             content = self.path.read_bytes()
             begin = self._first_record_offset(content, may_lose_records=may_lose_records)
@@ -109,7 +109,7 @@ class RecordLog:
             StorageError: the file is unreadable, or has another type or a newer format.
         """
         with _translate_os_errors(self.path):
-            if not self.path.exists():
+            if not is_present(self.path):
                 return ()
             content = self.path.read_bytes()
             return salvage(
@@ -224,12 +224,13 @@ class EpochFile:
             StorageError: the read failed.
         """
         with _translate_os_errors(self.path):
-            content = self.path.read_bytes() if self.path.exists() else b""
+            content = self.path.read_bytes() if is_present(self.path) else b""
         return max((_read_slot(content, slot) for slot in range(_SLOTS)), default=0)
 
     def is_damaged(self) -> bool:
-        """Whether the file exists but has no intact slot."""
-        return self.path.exists() and self.read() == 0
+        """Whether the file exists but has no intact slot. Raises `StorageError`."""
+        with _translate_os_errors(self.path):
+            return is_present(self.path) and self.read() == 0
 
     def write(self, epoch: int) -> None:
         """Persist the incarnation number.
@@ -238,7 +239,7 @@ class EpochFile:
             StorageError: the write failed; the previous value is intact.
         """
         with _translate_os_errors(self.path):
-            is_new = not self.path.exists()
+            is_new = not is_present(self.path)
             flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
             descriptor = os.open(self.path, flags, FILE_MODE)
             try:

@@ -5,6 +5,7 @@ effect. Looser permissions are rejected rather than repaired, because the key ma
 """
 
 import contextlib
+import errno
 import os
 import stat
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -151,6 +152,24 @@ def read_file(path: Path, *, owner: Callable[[], int] = system.user_id) -> bytes
 def read_optional_file(path: Path, *, owner: Callable[[], int] = system.user_id) -> bytes | None:
     """Like `read_file`, but return None for a missing file, such as an offline key."""
     return read_file(path, owner=owner) if os.path.lexists(path) else None
+
+
+def is_present(path: Path) -> bool:
+    """Like `Path.exists`, but raise `OSError` if that is unknown, as after an I/O error."""
+    try:
+        path.stat()
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            raise
+        return False
+    return True
+
+
+def matching_files(folder: Path, pattern: str) -> list[Path]:
+    """Like a sorted `Path.glob`, but raise `OSError` if an existing folder cannot be listed."""
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        return sorted(path for path in folder.iterdir() if path.match(pattern))
+    return []
 
 
 def check_folder(folder: Path, *, owner: Callable[[], int] = system.user_id) -> None:

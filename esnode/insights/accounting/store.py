@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from cluster.base.files import is_present
 from esnode.insights.accounting.usage import (
     FIELDS,
     FREE_KINDS,
@@ -212,14 +213,14 @@ class UsageStore:
     def _open(self, *, create: bool = False) -> Iterator[sqlite3.Connection | None]:
         """Yield None if nothing is stored yet. A damaged file is set aside."""
         try:
-            is_empty = not (self._path.exists() and self._path.stat().st_size)
+            is_empty = not (is_present(self._path) and self._path.stat().st_size)
             # The file had tables at the last access, so usage has been lost since.
             if self._has_tables and is_empty and self._path.parent.exists():
                 self._has_tables = False
                 raise UsageLost(f"{FILE_NAME} was deleted or emptied")
-            if create and not self._path.exists():
+            if create and not is_present(self._path):
                 self._path.touch(mode=0o600)
-            if not self._path.exists():
+            if not is_present(self._path):
                 yield None
                 return
 

@@ -12,7 +12,6 @@ reloaded.
 """
 
 import contextlib
-import os
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -26,7 +25,7 @@ import trio
 
 from cluster.base.durable import RecordLog, StorageError
 from cluster.base.errors import Malformed
-from cluster.base.files import node_folder, sync_folder
+from cluster.base.files import is_present, matching_files, node_folder, sync_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.power.ledger.state import (
@@ -148,7 +147,7 @@ class LedgerStore:
             notes: list[str] = []
             try:
                 self.folder.mkdir(mode=0o700, exist_ok=True)
-                paths = sorted(self.folder.glob(f"{_PREFIX}*{_SUFFIX}"))
+                paths = matching_files(self.folder, f"{_PREFIX}*{_SUFFIX}")
             except OSError as error:
                 raise LedgerUnusable(f"{self.folder}: {error.strerror}") from None
             for path in paths:
@@ -174,9 +173,9 @@ class LedgerStore:
         prefix = f"{MARK}-"
         marked = [
             PowerDomainId(unquote(path.name[len(prefix) :]))
-            for path in sorted(folder.glob(f"{prefix}*"))
+            for path in matching_files(folder, f"{prefix}*")
         ]
-        if (folder / MARK).exists():
+        if is_present(folder / MARK):
             marked.append(self._rack_domain_id)
         return any(domain_id not in self._logs for domain_id in (*sorted(expected), *marked))
 
@@ -192,11 +191,8 @@ class LedgerStore:
         """
         with self._lock:
             try:
-                for folder in (self.folder, node_folder(self.state_folder)):
-                    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-                        os.scandir(folder).close()  # glob hides permission errors
-                paths = sorted(self.folder.glob(f"{_PREFIX}*{_SUFFIX}"))
-                if len(paths) < len(list(node_folder(self.state_folder).glob(f"{MARK}*"))):
+                paths = matching_files(self.folder, f"{_PREFIX}*{_SUFFIX}")
+                if len(paths) < len(matching_files(node_folder(self.state_folder), f"{MARK}*")):
                     return True  # a marker without its log: a ledger was lost
                 for path in paths:
                     stored = RecordLog(path, KIND, _ADVICE).load(may_lose_records=False)

@@ -280,7 +280,7 @@ class Session:
     @cached_property
     def _forwarding_keys(self) -> "OperatorKeys | None":
         """The named operator key, or the user's key for this cluster if there is one."""
-        from cluster.base.files import CredentialsError, authority_folder
+        from cluster.base.files import CredentialsError, authority_folder, is_present
         from cluster.identity.credentials import load_operator
         from esnode.client.routes import fetch
         from esnode.model.routes.cluster import CLUSTER_STATUS
@@ -290,7 +290,7 @@ class Session:
         status = fetch(self.endpoint, CLUSTER_STATUS, timeout_seconds=STATUS_SECONDS)
         path = authority_folder(config_home(), ClusterName(status["cluster"]["name"]))
         try:
-            return load_operator(path).operator_keys if path.exists() else None
+            return load_operator(path).operator_keys if is_present(path) else None
         except (CredentialsError, OSError) as error:
             self.note(f"continuing without the operator key: {error}")
             return None

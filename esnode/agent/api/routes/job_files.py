@@ -7,6 +7,7 @@ from pathlib import Path
 
 import trio
 
+from cluster.base.files import is_present
 from cluster.base.reserve import reserve_of
 from esnode.base.thread_pools import thread_pool
 from esnode.jobs.dependencies import JobRefused
@@ -154,4 +155,7 @@ def _are_deleted(folder: Path) -> bool:
 
 def _is_work_deleted(folder: Path) -> bool:
     """A start creates both the fence file and the private directory."""
-    return (folder / launch.FENCE).exists() and not (folder / launch.WORK).exists()
+    try:
+        return is_present(folder / launch.FENCE) and not is_present(folder / launch.WORK)
+    except OSError:
+        return False

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.base import system
-from cluster.base.files import CredentialsError, replace_file, sync_folder
+from cluster.base.files import CredentialsError, is_present, replace_file, sync_folder
 from cluster.base.structs import dataclass
 from esnode.jobs.migration.checkpoints.cleanup import remove_tree
 from esnode.jobs.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
@@ -120,7 +120,7 @@ def set_aside(work: Path, sent: Path) -> None:
 def take_back(work: Path, sent: Path) -> None:
     """Undo `set_aside`, unless the job has other files by now."""
     with translate_os_errors(work):
-        if sent.exists() and not has_entries(work):
+        if is_present(sent) and not has_entries(work):
             sent.rename(work)
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.base.durable import EpochFile, RecordLog, StorageError
+from tests.support.fakes.failing_disk import fail_lookups
 
 ADVICE = "no test is run; move it away, which forgets its tests"
 
@@ -303,3 +304,16 @@ def test_append_to_an_externally_truncated_file_raises(tmp_path: Path) -> None:
 
     with pytest.raises(StorageError):
         log.append([b"three"])
+
+
+def test_file_that_cannot_be_examined_does_not_count_as_missing(tmp_path, monkeypatch):
+    """Otherwise the next append would replace the log, and the incarnation would start over."""
+    log = log_at(tmp_path, b"kept")
+    epoch = EpochFile(tmp_path / "epoch")
+    epoch.write(7)
+    fail_lookups(monkeypatch, log.path)
+    fail_lookups(monkeypatch, epoch.path)
+
+    for read in lambda: read_again(tmp_path), log.peek, epoch.read, epoch.is_damaged:
+        with pytest.raises(StorageError, match="Input/output error"):
+            read()

@@ -14,6 +14,7 @@ from esnode.insights.accounting.usage import Bucket, Consumer, Rates, Usage, Usa
 from esnode.jobs.inventory.scheduler_jobs import SchedulerJob, TrackedJob
 from esnode.jobs.inventory.workloads import Workload
 from esnode.model.readings.snapshot import NodePower, PowerState
+from tests.support.fakes.failing_disk import fail_lookups
 from tests.support.harness.control.usage import GPU, HOUR, START, UsageNode, slurm, stored_node
 
 
@@ -220,3 +221,11 @@ def test_size_bound_deletes_the_oldest_hours(tmp_path):
         usage.add(dict.fromkeys(rows, Usage(1.5, 1.5, 1.5)), b"")
     assert (tmp_path / store.FILE_NAME).stat().st_size <= 200_000
     assert HOUR < usage.page(UsageQuery(), "").first_hour < HOUR + 59
+
+
+async def test_a_file_that_cannot_be_examined_is_an_error_and_not_empty(node, monkeypatch):
+    await work(node)
+    fail_lookups(monkeypatch, node.folder / FILE_NAME)
+
+    with pytest.raises(store.StoreError, match="Input/output error"):
+        UsageStore(node.folder).position()

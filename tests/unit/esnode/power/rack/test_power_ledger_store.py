@@ -16,6 +16,7 @@ from cluster.power.ledger.state_wire import encode_entry
 from cluster.power.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
 from esnode.power.rack import ledger_store as logs_module
 from esnode.power.rack.ledger_store import KIND, MARK, LedgerStore, LedgerUnusable, LoadedLedgers
+from tests.support.fakes.failing_disk import fail_lookups
 from tests.support.harness.cluster.hosts import until
 
 OWN, OTHER = NodeId(bytes(range(16))), NodeId(bytes(range(1, 17)))
@@ -312,3 +313,18 @@ async def test_long_ledger_is_compacted_to_one_entry(disk: Disk) -> None:
     assert disk.path.stat().st_size < before / 10
     assert Disk(disk.folder).begin().ledgers[RACK] == ledger_state
     assert ledger_state.own_shares == SHARES_TOTAL
+
+
+@pytest.mark.parametrize("broken", ["ledger", "folder of ledgers", "folder of markers"])
+async def test_read_error_never_gives_a_new_empty_ledger(disk: Disk, monkeypatch, broken) -> None:
+    disk.begin()
+    await disk.write(OPENED)
+    before = disk.path.read_bytes()
+    folders = {"folder of ledgers": disk.path.parent, "folder of markers": node_folder(disk.folder)}
+    restarted = Disk(disk.folder)
+    fail_lookups(monkeypatch, folders.get(broken, disk.path))
+
+    with pytest.raises(LedgerUnusable):
+        restarted.begin()
+    assert restarted.logs.may_hold_shares()
+    assert disk.path.read_bytes() == before
