@@ -172,4 +172,7 @@ def _whole(text: str, option: str, lowest: int) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    # The workers of `--jobs` can import this module's functions only under its real name.
+    from simulations.__main__ import main as importable_main
+
+    sys.exit(importable_main())

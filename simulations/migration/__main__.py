@@ -198,4 +198,7 @@ def _shortage(options: argparse.Namespace) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    # The workers of `--jobs` can import this module's functions only under its real name.
+    from simulations.migration.__main__ import main as importable_main
+
+    sys.exit(importable_main())

@@ -1,6 +1,8 @@
 """The output and exit codes of `python -m simulations`."""
 
 import json
+import subprocess
+import sys
 
 import pytest
 
@@ -8,6 +10,8 @@ from simulations.__main__ import main
 from simulations.driver import OK, USAGE, VIOLATED
 from simulations.harness import ScenarioContext
 from simulations.scenarios import SCENARIOS, Scenario
+from tests.architecture.source_files import ROOT
+from tests.support.harness.slow_cases import slow_cases
 
 
 def fail(stage: ScenarioContext) -> None:
@@ -161,3 +165,17 @@ def test_run_covers_every_simulator(scenario, capsys):
     name = scenario.rpartition("/")[2]
     assert code == OK
     assert [(run["scenario"], run["seed"]) for run in runs] == [(name, 1), (name, 2)]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "simulations run mass-join --nodes 4",
+        *slow_cases(["simulations.migration recovery --nodes 4"]),
+    ],
+)
+def test_command_runs_its_seeds_in_several_processes(command):
+    """Unlike a call of `main`, a command defines its functions in the module `__main__`."""
+    words = [sys.executable, "-m", *command.split(), "--seeds", "2", "--jobs", "2"]
+
+    assert subprocess.run(words, cwd=ROOT, timeout=100, check=False).returncode == OK

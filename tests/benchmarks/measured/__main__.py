@@ -189,4 +189,7 @@ def main():
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    # The workers of `--jobs` can import this module's functions only under its real name.
+    from tests.benchmarks.measured.__main__ import main as importable_main
+
+    sys.exit(importable_main())
