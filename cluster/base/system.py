@@ -96,10 +96,15 @@ def open_files_max() -> int | None:
 
 
 def resource_limits(name: str) -> tuple[int, int]:
-    """Return the soft and the hard limit of a resource such as `NOFILE`. Linux's infinity is -1."""
+    """Return the soft and the hard limit of a resource such as `NOFILE`; -1 for no limit."""
     if sys.platform == "win32":
         raise OSError(errno.ENOSYS, needs_linux("a resource limit"))
-    return resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))
+    # Python 3.15 has another number for infinity, and jobs take their limits to other nodes.
+    soft, hard = (
+        -1 if limit == resource.RLIM_INFINITY else limit
+        for limit in resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))
+    )
+    return soft, hard
 
 
 def open_file(path: str | Path, flags: int, mode: int = 0o777) -> int:

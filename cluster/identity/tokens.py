@@ -111,8 +111,9 @@ def _describe_wrong_prefix(text: str) -> str:
 
 
 def _decode(text: str) -> bytes:
+    standard = text.replace("-", "+").replace("_", "/")  # `altchars` would warn about + and /
     try:
-        return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
+        return base64.b64decode(standard + "=" * (-len(text) % 4), validate=True)
     except binascii.Error, ValueError:
         # A length of 4n + 1 is never valid base64.
         if len(text) % 4 == 1:

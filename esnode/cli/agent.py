@@ -70,7 +70,7 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
         require_local(ctx, "runs on this machine")
     # Nearly all objects created at start-up stay alive; collecting took a sixth of the start time.
     gc.disable()
-    gc.set_threshold(700)  # the default, which `main` raises for short commands
+    gc.set_threshold(700)  # `main` raises it for short commands
     from esnode.agent.api.listener import ListenError
     from esnode.agent.node import run_agent
     from esnode.base.state_dir import StateInUse

@@ -85,11 +85,7 @@ def parse_json(text: str) -> object:
     except RecursionError:
         raise BadDocument(TOO_DEEP) from None
     except json.JSONDecodeError as error:
-        hint = paste_hint(text)
-        character_before = text[: error.pos].rstrip()[-1:]
-        character_at = text[error.pos : error.pos + 1]
-        if character_before + character_at in (",}", ",]"):
-            hint = "; remove the trailing comma"
+        hint = "; remove it" if "trailing comma" in error.msg else paste_hint(text)
         reason = f"is not JSON: {error.msg} (column {error.colno}){hint}"
         raise BadSyntax(error.lineno, reason) from None
     _check_shape(document, ShapeLimit())

@@ -14,12 +14,13 @@ import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from cluster.base.files import is_present
 from esnode.base.inputs.errors import BadDocument
 from esnode.base.inputs.files import read_bytes
 from esnode.power.recordings import RecordingError
@@ -41,7 +42,7 @@ _ENCODINGS = {
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
-_ERRORS = (
+_ERRORS: tuple[type[Exception], ...] = (
     OSError,
     EOFError,
     RuntimeError,
@@ -50,6 +51,10 @@ _ERRORS = (
     tarfile.TarError,
     zipfile.BadZipFile,
 )
+with suppress(ImportError):  # a Python that was built without zstd opens no such archive
+    from compression.zstd import ZstdError
+
+    _ERRORS += (ZstdError,)
 # Paths to skip in a folder or archive: hidden files, READMEs, documents, images and scripts.
 _NOT_LOGS = re.compile(r"(^|/)(\.[^./]|readme|__macosx)|\.(html?|md|png|pdf|sh|py)$", re.I)
 # The extensions of a log, with a rotation number: `.csv`, `.log.1`, `.log-20261130.gz`.
@@ -110,7 +115,9 @@ def find_logs(paths: Sequence[str], stack: ExitStack) -> list[LogFile]:
                 files = [
                     file
                     for file in sorted(path.rglob("*"))
-                    if file.is_file() and not _NOT_LOGS.search(file.relative_to(path).as_posix())
+                    if not _NOT_LOGS.search(file.relative_to(path).as_posix())
+                    and is_present(file)  # `is_file` hides a read error
+                    and file.is_file()
                 ]
             found = {file.resolve(): _logs_in(file, stack) for file in files}
         except (*_ERRORS, BadDocument) as error:

@@ -771,6 +771,9 @@ def _minute_ms(text: str) -> int | None:
 
 @lru_cache(maxsize=16)
 def _formatted_time(text: str, time_format: str) -> int:
+    # Python 3.14 would take the year 1900, and 3.15 would find no match.
+    if "%d" in time_format and not re.search("%[YyGcxDF]", time_format):
+        raise BadDocument("--time-format has no year; add the year to the log's times, and %Y")
     try:
         moment = datetime.strptime(text, time_format)  # noqa: DTZ007
     except ValueError, re.error:

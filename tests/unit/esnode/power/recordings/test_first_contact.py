@@ -5,6 +5,7 @@ logs.
 import random
 import re
 import textwrap
+import zipfile
 
 import pytest
 from click.testing import CliRunner
@@ -13,6 +14,7 @@ from esnode.cli import cli
 from esnode.power.recordings.log_files import LogFile
 from esnode.power.recordings.log_table import LogOptions, LogTable
 from tests.support.builders.power_logs import estimate_of
+from tests.support.fakes.failing_disk import fail_lookups
 
 START = 1_790_000_010
 
@@ -156,3 +158,28 @@ def test_later_pass_skips_lines_but_no_wanted_reading(tmp_path, order):
     assert len(first_pass) == 40
     assert list(table.readings(is_wanted)) == first_pass
     assert table.skipped_warning == warning
+
+
+def test_time_format_without_a_year_is_refused_with_that_reason(tmp_path):
+    rows = (f"02/28 13:32:{second},300" for second in (10, 25, 40))
+
+    result = run(tmp_path, "\n".join(("time,power", *rows)), "--time-format=%m/%d %H:%M:%S")
+
+    assert "--time-format has no year" in result.stderr
+
+
+def test_log_that_cannot_be_examined_is_not_left_out(tmp_path, monkeypatch):
+    (tmp_path / "n2.csv").write_text(two_nodes())
+    fail_lookups(monkeypatch, tmp_path / "n2.csv")
+
+    assert "Input/output error" in run(tmp_path, two_nodes(), f"--file={tmp_path}").stderr
+
+
+def test_damaged_zstd_member_of_an_archive_gives_one_error(tmp_path):
+    pytest.importorskip("compression.zstd")
+    path = tmp_path / "logs.zip"
+    with zipfile.ZipFile(path, "w", zipfile.ZIP_ZSTANDARD) as archive:
+        archive.writestr("n2.csv", two_nodes())
+    path.write_bytes(path.read_bytes().replace(b"\x28\xb5\x2f\xfd", bytes(4)))
+
+    assert "logs.zip/n2.csv: " in run(tmp_path, two_nodes(), f"--file={path}").stderr
