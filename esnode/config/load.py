@@ -14,10 +14,9 @@ from typing import Any, NamedTuple
 
 from cluster.base import system
 from cluster.base.structs import dataclass, replace
-from esnode.base.inputs.documents import BadSyntax, parse_toml
+from esnode.base.inputs.documents import BadSyntax, as_json_value, parse_toml
 from esnode.base.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_errors, shortened
 from esnode.base.inputs.files import read_file
-from esnode.base.inputs.scalars import as_json_value
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.schema import Key, Parser

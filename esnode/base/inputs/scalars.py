@@ -1,6 +1,5 @@
 """Scalars that remember their spelling: ``1.000`` and ``3.10`` say more than 1.0 and 3.1."""
 
-import datetime
 from typing import Self
 
 
@@ -27,19 +26,3 @@ def scalar_text(value: object) -> str | None:
         return str(value) if isinstance(value, str | int | float) else None
     except ValueError:  # an integer beyond Python's digit limit
         return None
-
-
-def as_json_value(value: object) -> object:
-    """Return a document's value with each decimal, date and time replaced by its text.
-
-    JSON has no dates or infinities, and a plain float would lose its spelling.
-    """
-    match value:
-        case dict():
-            return {key: as_json_value(item) for key, item in value.items()}
-        case list():
-            return list(map(as_json_value, value))
-        case WrittenFloat() | datetime.date() | datetime.time():
-            return str(value)
-        case _:
-            return value

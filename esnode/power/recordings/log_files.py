@@ -55,6 +55,7 @@ with suppress(ImportError):  # a Python that was built without zstd opens no suc
     from compression.zstd import ZstdError
 
     _ERRORS += (ZstdError,)
+_SEARCH_ERRORS: tuple[type[Exception], ...] = (*_ERRORS, BadDocument)
 # Paths to skip in a folder or archive: hidden files, READMEs, documents, images and scripts.
 _NOT_LOGS = re.compile(r"(^|/)(\.[^./]|readme|__macosx)|\.(html?|md|png|pdf|sh|py)$", re.I)
 # The extensions of a log, with a rotation number: `.csv`, `.log.1`, `.log-20261130.gz`.
@@ -120,7 +121,7 @@ def find_logs(paths: Sequence[str], stack: ExitStack) -> list[LogFile]:
                     and file.is_file()
                 ]
             found = {file.resolve(): _logs_in(file, stack) for file in files}
-        except (*_ERRORS, BadDocument) as error:
+        except _SEARCH_ERRORS as error:
             raise _unreadable(name, error) from error
         if not any(found.values()):
             raise RecordingError(f"{name}: holds no log files")

@@ -11,9 +11,9 @@ import trio
 from esnode.agent.api.access.requests import set_subject
 from esnode.agent.api.request_body import BadRequest, json_body
 from esnode.agent.api.web import Request
+from esnode.jobs.cluster.queries.matching import select_in_thread
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
-from esnode.jobs.matching import select_in_thread
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.name_patterns import matches_name

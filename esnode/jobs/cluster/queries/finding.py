@@ -20,10 +20,10 @@ from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.federation.service import refusal_code
 from esnode.jobs.cluster.queries.document import describe_cluster_jobs
 from esnode.jobs.cluster.queries.listing import JobLister
+from esnode.jobs.cluster.queries.matching import select_in_thread
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.document import summarize
 from esnode.jobs.manager import WorkloadManager
-from esnode.jobs.matching import select_in_thread
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.job_query import JobQuery
 from esnode.jobs.model.name_patterns import is_pattern

@@ -10,8 +10,7 @@ import pytest
 from cluster.base.errors import PeerFault
 from cluster.base.structs import replace
 from esnode.agent.api.routes import job_changes
-from esnode.jobs import matching
-from esnode.jobs.cluster.queries import finding
+from esnode.jobs.cluster.queries import finding, matching
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.model import name_patterns
 from esnode.jobs.model.job_query import JobQuery
