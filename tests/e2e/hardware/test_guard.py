@@ -7,7 +7,7 @@ from pathlib import Path
 import pynvml
 import pytest
 
-from tests.support.harness.agent.agents import running_agent, wait_until
+from tests.support.harness.agent.agents import esnode_command, running_agent, wait_until
 from tests.support.harness.gpu_machines.machine import Unusable
 from tests.support.harness.gpu_machines.read_only_nvml import GUARD_READS, guarded_source
 from tests.support.harness.gpu_machines.stand_in import StandInMachine
@@ -32,12 +32,10 @@ for write in (
 
 @pytest.fixture
 def stand_in(tmp_path):
-    return StandInMachine(tmp_path, sys.executable)
-
-
-def set_budget(machine):
-    machine.esnode("cluster", "init", "lab", "--rack=r01", "--name=n1")
-    machine.esnode("power", "budget", "set", "r01", "2kW", "--yes")
+    machine = StandInMachine(tmp_path, sys.executable)
+    yield machine
+    machine.end_programs()
+    machine.stop_driver()
 
 
 def test_no_function_that_changes_something_counts_as_a_read():
@@ -90,7 +88,10 @@ def test_without_the_guard_no_agent_starts_and_a_write_is_noticed(stand_in):
 def test_even_an_enforcing_agent_cannot_write(stand_in):
     flags = ("--power-control=enforce", "--cluster-bind=127.0.0.1:0")
     with running_agent(stand_in.folder, *flags, **stand_in.environment):
-        set_budget(stand_in)
+        stand_in.esnode("cluster", "init", "lab", "--rack=r01", "--name=n1")
+        # The command waits for a confirmation, which cannot come.
+        budget = esnode_command("power", "budget", "set", "r01", "2kW", "--yes")
+        stand_in.start(budget, stand_in.folder / "budget.log")
         wait_until(stand_in.refused_calls, seconds=60, why="the agent tries to write")
 
     assert stand_in.library.read("changed_by") is None
@@ -113,7 +114,8 @@ def test_agent_ignores_the_sites_settings(tmp_path, monkeypatch):
 
     machine = WithCallersVariables(tmp_path, sys.executable)
     with machine.agent():
-        set_budget(machine)
+        machine.esnode("cluster", "init", "lab", "--rack=r01", "--name=n1")
+        machine.esnode("power", "budget", "set", "r01", "2kW", "--yes")
         settings = machine.esnode("config", "show")
         assert "nothing is written" in machine.esnode("power", "status", codes=(0, 1))
 
@@ -123,7 +125,6 @@ def test_agent_ignores_the_sites_settings(tmp_path, monkeypatch):
 
 
 def test_busy_gpu_is_not_chosen(stand_in):
-    stand_in.close()
     stand_in.library.change({"compute_process.0": "1 1048576"}, gpu=1)
 
     with pytest.raises(Unusable, match="No GPU is idle"):

@@ -63,9 +63,12 @@ class StandInMachine(GpuMachine):
         try:
             super().close()
         finally:
-            self._is_closed.set()
-            self._driver.join()
+            self.stop_driver()
         assert self.library.read("changed_by") is None, "A write has reached the library"
+
+    def stop_driver(self):
+        self._is_closed.set()
+        self._driver.join()
 
     def _number(self, name):
         return int(self.library.read(f"gpu.{name}"))
