@@ -44,6 +44,10 @@ SCRIPT
 chmod +x "$root/run" "$root/bin/nvitop-exporter"
 
 echo "Compressing" >&2
-tar -C "$work" --owner 0 --group 0 --exclude __pycache__ -c esnode-hardware | xz -3 -T0 >"$archive"
+# Debug symbols are a quarter of the archive.
+if command -v strip >/dev/null; then
+    strip --strip-unneeded "$python" "$root"/python/lib/*.so* "$site"/../lib-dynload/*.so
+fi
+tar -C "$work" --owner 0 --group 0 --exclude __pycache__ -c esnode-hardware | xz -2 -T0 >"$archive"
 echo "Copy $archive ($(du -h "$archive" | cut -f1)) to the GPU machine, and run there:"
 echo "    tar -xf ${archive##*/} && esnode-hardware/run"

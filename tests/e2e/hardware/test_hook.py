@@ -28,12 +28,6 @@ ONLY_ON_GPU = for_both("--precision fp16", "--precision bf16 --parallel fsdp")
 CASES = [*ON_CPU, *COMPILED, *ONLY_ON_GPU] if gpu_python() else [*ON_CPU, *slow_cases(COMPILED)]
 
 
-@pytest.fixture(scope="module", autouse=True)
-def needs_pytorch(machine):
-    if not machine.python:
-        pytest.skip("no training environment: set TORCH_PYTHON to a Python with PyTorch")
-
-
 def run_three_times(machine, words):
     training = Training(machine, words)
     return training.run_undisturbed(), training.run_until_stopped(), training.resume()
@@ -72,6 +66,9 @@ def test_resume_ends_with_the_weights_of_an_undisturbed_run(machine, attempts, w
 
     assert_resumed(machine, undisturbed, stopped, resumed, record)
     assert resumed.weights == undisturbed.weights != []
+    if words.startswith("lightning") and "--parallel" in words:
+        # By these threads, a stop tells a rank 0 that starts other ranks from a launcher.
+        assert (" pt_nccl" if machine.is_real else " pt_gloo") in stopped.output
 
 
 def assert_saved_training_holds_no_gpu(machine, training):

@@ -62,6 +62,8 @@ def test_outsiders_process_holds_the_gpu_until_it_exits(machine, agent, record):
 
 def test_shared_jobs_fit_as_declared(machine, agent, record):
     """Three jobs declare nearly the whole GPU, and each allocates all that it has declared."""
+    if machine.is_real:
+        machine.require("jax")
     # The agent adds 512 MiB for each context. Real contexts are larger, so a GiB stays spare.
     share_mib = (machine.free_bytes() - GIB) // 3 // MIB - 512
     # JAX reserves memory in powers of two, unless it takes most of the GPU at its start.

@@ -12,6 +12,7 @@ from xml.etree import ElementTree
 
 import psutil
 import pynvml
+import pytest
 
 from tests.support.harness.agent.agents import (
     REPOSITORY,
@@ -44,6 +45,10 @@ _LOOK_UP_WRITE = """
 import pynvml
 write = pynvml._nvmlGetFunctionPointer("nvmlDeviceSetPowerManagementLimit")
 assert write.__name__ == "refuse"
+"""
+_PRINT_MISSING = """
+import importlib.util, sys
+print(*(name for name in sys.argv[1:] if not importlib.util.find_spec(name)))
 """
 _READ_ENERGY = """
 import pynvml, sys
@@ -100,6 +105,13 @@ class GpuMachine:
     def use_gpu(self, *options: object, framework: str = "torch") -> list[str]:
         """Return the command of a program that uses the GPU."""
         return [self.python, str(PROGRAMS / "use_gpu.py"), framework, *map(str, options)]
+
+    def require(self, *modules: str) -> None:
+        """Skip the test unless the jobs' Python has these modules."""
+        if not self.python:
+            pytest.skip("no training environment: set TORCH_PYTHON to a Python with PyTorch")
+        if missing := self.run(self.python, "-c", _PRINT_MISSING, *modules).split():
+            pytest.skip(f"{self.python} lacks {', '.join(missing)}")
 
     def gpu(self) -> ElementTree.Element:
         """Return what nvidia-smi says of the GPU now."""

@@ -16,7 +16,10 @@ from tests.support.harness.gpu_machines.machine import MIB, PROGRAMS, GpuMachine
 from tests.support.harness.jobs.job_agents import is_alive
 
 CONTEXT_BYTES = 620 * MIB
-"""What a process has on the GPU besides its tensors. This is above what the agent allows for."""
+"""What a process has on the GPU besides its tensors.
+
+This is an estimate for PyTorch. In a recording of an H100, a bare context takes 518 MiB.
+"""
 
 _IDLE_WATTS, _BUSY_WATTS = 70, 690
 _APPLICATION_ERROR_XID = 43

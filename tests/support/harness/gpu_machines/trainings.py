@@ -11,6 +11,7 @@ from tests.support.harness.gpu_machines.machine import PROGRAMS
 from tests.support.harness.training.training_programs import printed_steps, printed_weights
 
 _RUN_SECONDS = 240
+_MODULES = {"trainer": ("transformers", "accelerate"), "lightning": ("lightning",)}
 
 
 @dataclass(frozen=True)
@@ -42,6 +43,7 @@ class Training:
     """A training in its own folder. `words` are the arguments of `train.py`."""
 
     def __init__(self, machine, words, *, pause_at=7):
+        machine.require(*_MODULES[words.split()[0]])
         self._machine = machine
         self._pause_at = pause_at
         self.folder = machine.folder / re.sub(r"\W+", "-", words)

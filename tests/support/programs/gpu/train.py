@@ -8,6 +8,7 @@ import argparse
 import hashlib
 import os
 import time
+from pathlib import Path
 
 os.environ["CUBLAS_WORKSPACE_CONFIG"] = ":4096:8"  # cuBLAS needs this to be deterministic
 
@@ -36,6 +37,8 @@ def end_step(step, options):
         torch.cuda.synchronize()
     print(f"\nstep {step}\nseconds {time.perf_counter()}", flush=True)
     if step == options.pause_at:
+        names = {path.read_text().strip() for path in Path("/proc/self/task").glob("*/comm")}
+        print("threads", *sorted(names), flush=True)
         for _ in range(20 * LONGEST_PAUSE_SECONDS):
             if os.path.exists("pause"):
                 time.sleep(0.05)
