@@ -4,6 +4,7 @@ Precedence, highest first: flags, environment, `esnode.toml`, defaults. Errors a
 reported together, one per line.
 """
 
+import datetime
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -14,9 +15,10 @@ from typing import Any, NamedTuple
 
 from cluster.base import system
 from cluster.base.structs import dataclass, replace
-from esnode.base.inputs.documents import BadSyntax, as_json_value, parse_toml
+from esnode.base.inputs.documents import BadSyntax, parse_toml
 from esnode.base.inputs.errors import ERRORS_MAX, BadDocument, BadValue, first_errors, shortened
 from esnode.base.inputs.files import read_file
+from esnode.base.inputs.scalars import WrittenFloat
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.schema import Key, Parser
@@ -208,7 +210,7 @@ def _merge(
             errors[origin.source].append(f"{label}: {_display_value(KEYS[name], raw)} {error}")
         else:
             origins[name] = origin
-            chosen[name] = parse, as_json_value(raw)
+            chosen[name] = parse, _as_json_value(raw)
     typos, warnings = _unknown_variables(environment)
     override_errors = [*errors["environment"], *typos, *errors["flag"]]
     problems = [*file_errors, *override_errors, *_apply_legacy_modes(parsed, origins)]
@@ -225,6 +227,22 @@ def _merge(
     # Settings are checked against each other only if each is valid by itself.
     problems = problems or _cross_key_errors(loaded.config) + _meter_errors(loaded)
     return replace(loaded, problems=tuple(first_errors(problems))), not override_errors
+
+
+def _as_json_value(value: object) -> object:
+    """Return a document's value with each decimal, date and time replaced by its text.
+
+    JSON has no dates or infinities, and a plain float would lose its spelling.
+    """
+    match value:
+        case dict():
+            return {key: _as_json_value(item) for key, item in value.items()}
+        case list():
+            return list(map(_as_json_value, value))
+        case WrittenFloat() | datetime.date() | datetime.time():
+            return str(value)
+        case _:
+            return value
 
 
 def _expand_home(path: str, environment: Mapping[str, str]) -> str:

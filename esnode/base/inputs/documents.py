@@ -4,7 +4,6 @@ Every function raises `BadDocument` with a one-line message.
 """
 
 import codecs
-import datetime
 import json
 import re
 import tomllib
@@ -107,22 +106,6 @@ def parse_yaml(text: str, *, verbatim: Collection[str] = (), aliases: bool = Fal
     from esnode.base.inputs.yaml_loader import load_yaml  # most agents never need PyYAML
 
     return load_yaml(text, verbatim=verbatim, aliases=aliases)
-
-
-def as_json_value(value: object) -> object:
-    """Return a document's value with each decimal, date and time replaced by its text.
-
-    JSON has no dates or infinities, and a plain float would lose its spelling.
-    """
-    match value:
-        case dict():
-            return {key: as_json_value(item) for key, item in value.items()}
-        case list():
-            return list(map(as_json_value, value))
-        case WrittenFloat() | datetime.date() | datetime.time():
-            return str(value)
-        case _:
-            return value
 
 
 def unique_keys(pairs: Sequence[tuple[str, object]]) -> dict[str, object]:

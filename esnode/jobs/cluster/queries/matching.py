@@ -1,8 +1,8 @@
 """Matches a user's patterns against many jobs, without delaying the loop that lowers caps.
 
 A thread gives the loop its turn only between two regular expressions, because each holds the
-interpreter's lock until it ends. So use only expressions that cannot backtrack far,
-as those of `name_patterns` do to a name of 63 characters.
+interpreter's lock until it ends. So use only expressions that cannot backtrack far, such as
+those of `name_patterns` on a name of 63 characters.
 """
 
 from collections.abc import Callable, Iterable
