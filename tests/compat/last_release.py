@@ -28,8 +28,6 @@ SETTINGS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
 ACCEPTED_KINDS = ("corrected result", "wording", "private name", "deleted command")
 LAUNCHERS = ("agent_forker.py", "command_forker.py", "faulty_agent.py")
 """These programs start the newer code by its private names, so they are taken from its tree."""
-TRAINING_SETUP = "training/common.py"
-"""Adapts the users' training programs, which do not import esnode, to the training environment."""
 
 
 def _git(*words):
@@ -59,7 +57,7 @@ def _build_tree(folder, code_version):
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
     subprocess.run([*pip, "--target", tree, source], check=True)
 
-    for name in (*LAUNCHERS, TRAINING_SETUP):
+    for name in LAUNCHERS:
         program = Path("tests/support/programs", name)
         shutil.copy(source / program, tree / program)
     # Today's rules for records and skips apply to the release's tests too.
