@@ -39,7 +39,7 @@ def protect_budget(
     if not system.IS_LINUX:
         raise error
     folder = state_directory(valid_part.config, environment)
-    stored = _last_valid_config(folder, error)
+    stored = last_valid_config(folder, error)
     config = (stored or valid_part).config
     marker = make_marker(Hardware(config, environment), folder, environment)
     trio.run(marker.load)
@@ -57,7 +57,8 @@ def protect_budget(
     return trio.run(_hold_lowest_limits, config, folder, environment, reason)
 
 
-def _last_valid_config(folder: Path, error: ConfigError) -> LoadedConfig | None:
+def last_valid_config(folder: Path, error: ConfigError) -> LoadedConfig | None:
+    """Load the stored settings, with the problems of `error`; None if none are usable."""
     path = config_path(folder)
     written = trio.run(StateFile(path, StoredConfig).load).written
     if written is None:

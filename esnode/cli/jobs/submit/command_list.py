@@ -18,7 +18,7 @@ _SHELL_CHARACTERS = frozenset("|&;<>()$`*?[{~")
 _SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`")
 _SETS_UP_SHELL = re.compile(
-    r"""(?:\w+=\S*\s*)*+  # without the +, each = in a value doubles the time
+    r"""(?:\w+=\S*\s*)*+
     (?: (?:export|declare|unset|set|shopt|alias|ulimit|umask|cd|pushd|popd)(?:\s.*)?
       | (?:deactivate|workon)(?:\s.*)?
       | (?:conda|mamba|micromamba|pyenv)\s+(?:de)?activate(?:\s.*)?
@@ -27,7 +27,10 @@ _SETS_UP_SHELL = re.compile(
     )?""",
     re.VERBOSE,
 )
-"""Assignments, and then nothing or a command that only changes the shell."""
+"""Assignments, and then nothing or a command that only changes the shell.
+
+The first repeat is possessive, because otherwise each `=` in a value would double the time.
+"""
 
 
 class ListedCommand(NamedTuple):

@@ -9,7 +9,7 @@ import trio.lowlevel
 from cluster.base.structs import replace
 from esnode.agent import config_keeper
 from esnode.agent.config_keeper import ConfigKeeper, config_path
-from esnode.agent.invalid_config import _last_valid_config
+from esnode.agent.invalid_config import last_valid_config
 from esnode.base.inputs.documents import parse_toml
 from esnode.base.inputs.errors import BadValue
 from esnode.config import ConfigError, load
@@ -76,7 +76,7 @@ def stored_and_loaded(folder, loaded):
             await ConfigKeeper(folder, power, current).run()
 
     trio.run(store)
-    return _last_valid_config(folder, ConfigError(["a typo"])).config
+    return last_valid_config(folder, ConfigError(["a typo"])).config
 
 
 def valid_values(name):
