@@ -24,14 +24,16 @@ jobs:
             command: .ci/lowest -n 3 --dist loadgroup
           - name: Newest and oldest training frameworks
             command: PINS=off .ci/slow training
+          - name: Packages and guests
+            command: .ci/slow deploy
           - name: Newest Python
             command: .ci/slow pythons
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-python@v6
       - uses: mamba-org/setup-micromamba@v3
       # A runner has no recorded data.
-      - run: sudo env "PATH=$PATH" SKIPS=allow ${{ matrix.command }}
+      - run: sudo env "PATH=$PATH" SKIPS=allow WEEKLY=on ${{ matrix.command }}

@@ -1,8 +1,7 @@
 """A pytest plugin that lets an interrupted test run continue where it stopped.
 
-`--record FILE` stores each passed test with its CPU time. The caller must choose a new file
-whenever the code under test changes. If only a test file changes, the plugin discards just that
-file's results.
+`--record FILE` stores each passed test with its CPU time. If a test file changes, the plugin
+discards that file's results. It does not notice a change of the code under test.
 
 Run as a program, this module prints the totals.
 """

@@ -3,12 +3,16 @@ real pytest run.
 """
 
 import os
+import re
 import subprocess
 import sys
+import tomllib
+from pathlib import Path
 
 import pytest
 
 from tests.support.harness.agent.agents import REPOSITORY
+from tests.support.plugins import weekly_cases
 from tests.support.plugins.result_record import read_record
 
 SUITE = """
@@ -112,3 +116,49 @@ def test_unexpected_skip_fails(tmp_path, source, is_expected):
 
     assert (done.returncode == 0) == is_expected, done.stdout
     assert ("This skip is unexpected" in done.stdout) != is_expected
+
+
+WEEKLY_SUITE = """
+import pytest
+from tests.support.harness.slow_cases import seeds
+
+@pytest.mark.parametrize("seed", seeds(1, slow_count=3, failed=[9]))
+def test_all(seed): pass
+
+@pytest.mark.parametrize("seed", seeds(1, slow_count=3))
+def test_only(seed): pass
+
+@pytest.mark.parametrize("seed", seeds(1, slow_count=3))
+def test_except(seed): pass
+"""
+WEEKLY_LIST = """
+["test_suite.py"]
+test_all = "all"
+test_only.only = ["2"]
+test_except.except = ["2"]
+"""
+
+
+def test_weekly_cases_are_the_listed_slow_ones_that_have_never_failed(tmp_path):
+    (tmp_path / "test_suite.py").write_text(WEEKLY_SUITE)
+    (tmp_path / "weekly.toml").write_text(WEEKLY_LIST)
+    (tmp_path / "weekly.py").write_text(Path(weekly_cases.__file__).read_text())
+
+    done = run_pytest(tmp_path, "-pweekly", "-mweekly", "--collect-only", "-q")
+
+    assert re.findall(r"::test_(\S+)", done.stdout) == [
+        *("all[2]", "all[3]", "all[4]"),
+        "only[2]",
+        *("except[3]", "except[4]"),
+    ]
+
+
+def test_weekly_list_names_only_existing_tests():
+    listed = tomllib.loads(weekly_cases.LIST.read_text())
+
+    assert [
+        f"{file}::{name}"
+        for file, names in listed.items()
+        for name in names
+        if f"def {name}(" not in (REPOSITORY / file).read_text()
+    ] == []
