@@ -154,7 +154,8 @@ def _take_limits(soft_limits: dict[str, int]) -> None:
     """Set the soft limits. A job dumps no core unless its user's shell would."""
     for name, soft in ({"CORE": 0} | soft_limits).items():
         kind = getattr(resource, f"RLIMIT_{name}")
-        resource.setrlimit(kind, (soft, resource.getrlimit(kind)[1]))
+        limit = resource.RLIM_INFINITY if soft == -1 else soft  # Python 3.15 has another number
+        resource.setrlimit(kind, (limit, resource.getrlimit(kind)[1]))
 
 
 def leave_processes_to_the_agent(launch: Launch) -> None:
