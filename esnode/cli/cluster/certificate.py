@@ -94,11 +94,15 @@ def show_certificate(
 
 
 def _node(ctx: click.Context) -> CertificateView:
-    from cluster.base.files import NODE_CHAIN
+    from cluster.base.files import NODE_CHAIN, is_present
 
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
-        if not folder.exists():
+        try:
+            is_member = is_present(folder)
+        except OSError as error:
+            fail(f"cannot read {folder}: {error.strerror}; run as root", code=EXIT_USAGE)
+        if not is_member:
             fail("this machine is not in a cluster; run `esnode cluster join`", code=EXIT_USAGE)
         node = load_identity(folder)
     identity = node.identity

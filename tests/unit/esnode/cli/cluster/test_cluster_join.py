@@ -11,6 +11,7 @@ import pytest
 
 from esnode.base.state_dir import StateDirectory
 from tests.support.fakes.agent_api import FakeAgent, fake_agent, joined_answer
+from tests.support.fakes.failing_disk import fail_lookups
 from tests.support.harness.cluster.cluster_machines import Machine, found, new_machine, token_of
 
 
@@ -269,6 +270,15 @@ def test_a_machine_in_no_cluster_has_no_certificate_to_show(machine: Machine) ->
 
     assert result.exit_code == 2
     assert "this machine is not in a cluster" in result.output
+
+
+def test_identity_that_cannot_be_examined_is_not_called_missing(founded: Machine, monkeypatch):
+    fail_lookups(monkeypatch, founded.state / "identity")
+
+    result = founded.run("show-certificate")
+
+    assert result.exit_code == 2
+    assert "identity: Input/output error" in result.output
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root writes as another user")
