@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,7 @@ FILES = ("test_nvml_gpu.py", "test_readings.py", "test_cost.py", "test_jobs.py",
 LIMIT_SECONDS = 465
 """The checks are interrupted after this time, which leaves 15 s of eight minutes to clean up."""
 
+_ENDING_SIGNALS = (signal.SIGALRM, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _VERSIONS = """
 import importlib.metadata, json, platform
 names = {"torch", "jax", "transformers", "accelerate", "lightning"}
@@ -75,7 +77,7 @@ def parse_options():
     )
     parser.add_argument("--only", metavar="WORDS", help="select checks, as `pytest -k` does")
     parser.add_argument(
-        "--stand-in", action="store_true", help="use a stand-in driver and the CPU, with no limit"
+        "--stand-in", action="store_true", help="use a stand-in driver and the CPU; no time limit"
     )
     return parser.parse_args()
 
@@ -86,11 +88,14 @@ def describe_machine(options, folder):
     Raises:
         Unusable: the checks cannot run here.
     """
-    python = shutil.which(options.python)
-    if python is None:
-        raise Unusable(f"There is no {options.python}. Name a Python with PyTorch with --python.")
-    python = os.path.abspath(python)
-    versions = json.loads(subprocess.check_output([python, "-c", _VERSIONS], cwd=folder))
+    python = os.path.abspath(shutil.which(options.python) or options.python)
+    try:
+        versions = json.loads(subprocess.check_output([python, "-c", _VERSIONS], cwd=folder))
+    except (OSError, ValueError, subprocess.CalledProcessError) as error:
+        reason = error.strerror if isinstance(error, OSError) else "it does not work as a Python"
+        raise Unusable(
+            f"Cannot run {options.python}: {reason}. Name a Python with PyTorch with --python."
+        ) from None
     if "torch" not in versions:
         raise Unusable(f"{python} has no PyTorch. Name a Python that has it with --python.")
     described = {"esnode": esnode.__version__, "system": platform.platform(), "jobs": versions}
@@ -104,6 +109,30 @@ def describe_machine(options, folder):
     return described | {"gpu": GpuMachine(folder, python).gpu().findtext("product_name")}
 
 
+def interrupt(*_):
+    """Make pytest end its fixtures, and so every process. Later signals must not cut that short."""
+    for number in _ENDING_SIGNALS:
+        signal.signal(number, lambda *_: None)
+    raise KeyboardInterrupt
+
+
+def run_checks(options, folder, report):
+    """Return pytest's exit code."""
+    for number in _ENDING_SIGNALS:
+        signal.signal(number, interrupt)
+    signal.alarm(0 if options.stand_in else LIMIT_SECONDS)
+    files = ["test_guard.py", *FILES[1:]] if options.stand_in else FILES
+    arguments = ["-v", "--tb=short", f"--basetemp={folder}/t", "-p", "no:cacheprovider"]
+    arguments += ["-o", "faulthandler_timeout=0", "-k", options.only or ""]
+    try:
+        return pytest.main([*arguments, *(str(FOLDER / name) for name in files)], [report])
+    except Exception:  # a fixture's last check has failed after an interrupt
+        traceback.print_exc()
+        return pytest.ExitCode.TESTS_FAILED
+    finally:
+        signal.alarm(0)
+
+
 def main():
     options = parse_options()
     began = time.perf_counter()
@@ -114,18 +143,14 @@ def main():
             if not os.access(options.report.parent, os.W_OK) or options.report.is_dir():
                 raise Unusable(f"Cannot write {options.report}. Choose a file with --report.")
             machine = describe_machine(options, Path(folder))
+            code = run_checks(options, folder, report)
+            if code in (pytest.ExitCode.USAGE_ERROR, pytest.ExitCode.NO_TESTS_COLLECTED):
+                raise Unusable(
+                    f"--only {options.only!r} selects no check. Name a file, such as test_jobs."
+                )
         except Unusable as error:
             print(error, file=sys.stderr)
             return 2
-        # pytest ends its fixtures after an interrupt, and they end every process.
-        for number in (signal.SIGALRM, signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, signal.default_int_handler)
-        signal.alarm(0 if options.stand_in else LIMIT_SECONDS)
-        files = ["test_guard.py", *FILES[1:]] if options.stand_in else FILES
-        arguments = ["-v", "--tb=short", f"--basetemp={folder}/t", "-p", "no:cacheprovider"]
-        arguments += ["-o", "faulthandler_timeout=0", "-k", options.only or ""]
-        code = pytest.main([*arguments, *(str(FOLDER / name) for name in files)], [report])
-        signal.alarm(0)
         document = {
             "schema": "esnode.hardware_report/1",
             **machine,

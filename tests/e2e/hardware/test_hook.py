@@ -1,5 +1,6 @@
 """The training hook saves and resumes real trainings: on the GPU, or else on the CPU."""
 
+import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -42,9 +43,9 @@ def attempts(machine, request):
         if item.module is request.module and "words" in item.fixturenames
     ]
     workers_count = len(psutil.Process().cpu_affinity()) if machine.is_real else 1
-    pool = ThreadPoolExecutor(workers_count)
-    yield {words: pool.submit(run_three_times, machine, words) for words in selected}
-    pool.shutdown(wait=False, cancel_futures=True)
+    with ThreadPoolExecutor(workers_count) as pool:
+        yield {words: pool.submit(run_three_times, machine, words) for words in selected}
+        machine.refuse_programs()  # after an interrupt, the threads would start further runs
 
 
 def assert_resumed(machine, undisturbed, stopped, resumed, record):
@@ -66,7 +67,9 @@ def test_resume_ends_with_the_weights_of_an_undisturbed_run(machine, attempts, w
 
     assert_resumed(machine, undisturbed, stopped, resumed, record)
     assert resumed.weights == undisturbed.weights != []
-    if words.startswith("lightning") and "--parallel" in words:
+    if "--parallel" in words and (machine.is_real or words.startswith("lightning")):
+        wrappers = {"ddp": "DistributedDataParallel", "fsdp": "(FullySharded|FSDP)"}
+        assert re.search(f"(?m)^wrapper {wrappers[words.split()[-1]]}", stopped.output)
         # By these threads, a stop tells a rank 0 that starts other ranks from a launcher.
         assert (" pt_nccl" if machine.is_real else " pt_gloo") in stopped.output
 
@@ -94,7 +97,7 @@ def test_large_training_frees_its_gpu_and_resumes_in_its_memory(machine, agent, 
     words = f"trainer --precision bf16 --steps {steps + 5}"
     if machine.is_real:
         wait_until(lambda: not machine.processes(), seconds=240, why="the small trainings end")
-        words += f" --large-layers {min(16, machine.free_bytes() // (3 * GIB))}"
+        words += f" --large-layers {min(8, machine.free_bytes() // (3 * GIB))}"
     training = Training(machine, words, pause_at=steps)
     undisturbed = training.run_undisturbed()
 

@@ -21,7 +21,8 @@ pytestmark = pytest.mark.gpu
 
 @pytest.fixture(scope="module")
 def driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NvmlDriver]:
-    lookup = guard_lookup(pynvml._nvmlGetFunctionPointer, tmp_path_factory.mktemp("guard"))
+    folder = tmp_path_factory.mktemp("guard")
+    lookup = guard_lookup(pynvml._nvmlGetFunctionPointer, folder)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(pynvml, "_nvmlGetFunctionPointer", lookup)
         nvml = NvmlDriver()
@@ -31,6 +32,7 @@ def driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NvmlDriver]:
             pytest.skip(f"no NVIDIA GPU here: {error}")
         yield nvml
         nvml.release()
+    assert not (folder / "refused.log").exists()
 
 
 @pytest.fixture

@@ -20,6 +20,16 @@ from tests.support.harness.gpu_machines.machine import GIB
 INTERVAL_SECONDS = 5
 """The agent's default `scrape_interval`."""
 
+ON_EVERY_GPU = (
+    "utilization_ratio",
+    "memory_used_bytes",
+    "temperature_celsius",
+    "power_limit_watts",
+    "clock_hertz sm",
+    "clocks_event_reason sw_power_cap",
+    "pcie_link_width",
+)
+
 ALARMS = ("gpu_", "hardware_", "overheating", "thermal_", "power_brake", "fabric_", "driver_")
 """The prefixes of the conditions that blame the hardware."""
 
@@ -49,6 +59,8 @@ def compare_with_nvidia_smi(machine, agent, record):
             nvidia_smi=machine.query(),
         )
     assert [name for name, reason in others.items() if reason is None] == []
+    # If nvidia-smi renames its elements, they would all count as values that the GPU lacks.
+    assert others.keys().isdisjoint(ON_EVERY_GPU)
     assert series["processes"] == len(machine.processes())
     (identity,) = agent.samples("esnode_gpu_info")
     assert f'name="{samples[-1].findtext("product_name")}"' in identity

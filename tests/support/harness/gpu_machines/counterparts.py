@@ -71,7 +71,7 @@ COUNTERPARTS = (
     Counterpart("temperature_margin_celsius", "temperature/gpu_temp_tlimit", 1),
     Counterpart("slowdown_temperature_celsius", "temperature/gpu_temp_slow_threshold"),
     Counterpart("shutdown_temperature_celsius", "temperature/gpu_temp_max_threshold"),
-    Counterpart("fan_speed_ratio", "fan_speed", 0.02),
+    Counterpart("fan_speed_ratio 0", "fan_speed", 0.02),
     Counterpart("power_watts", "gpu_power_readings/average_power_draw", 5),
     Counterpart("power_average_watts", "gpu_power_readings/average_power_draw", 5),
     Counterpart("power_instant_watts", "gpu_power_readings/instant_power_draw", 15),
@@ -138,7 +138,7 @@ WITHOUT_COUNTERPART = {
     "it is a sample of 20 ms, which no second reader can repeat": "pcie_.x_bytes_per_second",
     "`nvidia-smi -q` does not show it as a number": (
         "activity_ratio|nvlink.*|neighbour_info|fabric_.*|scope_.*|pcie_errors_total"
-        "|violation_seconds_total|retired_pages"
+        "|violation_seconds_total|retired_pages|fan_speed_ratio"
     ),
 }
 """Patterns of the other metrics, by the reason for which they are not compared."""

@@ -6,6 +6,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from xml.etree import ElementTree
@@ -70,6 +71,8 @@ class GpuMachine:
         self.folder = folder
         self.python = python
         self._started: list[subprocess.Popen] = []
+        self._starting = threading.Lock()
+        self._is_closed = False
         self._binding = folder / "binding"
         self._binding.mkdir()
         (self._binding / "refused.log").touch()
@@ -186,7 +189,8 @@ class GpuMachine:
 
     def start(self, command: list[str], log: Path, **variables: str) -> subprocess.Popen:
         """Start a program on the GPU, outside any job, in the folder of its log."""
-        with log.open("wb") as output:
+        with self._starting, log.open("wb") as output:
+            assert not self._is_closed, "the checks have ended"
             process = subprocess.Popen(
                 command,
                 cwd=log.parent,
@@ -196,7 +200,7 @@ class GpuMachine:
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
             )
-        self._started.append(process)
+            self._started.append(process)
         return process
 
     @contextmanager
@@ -232,9 +236,15 @@ class GpuMachine:
                 process.kill()
                 process.wait()
 
+    def refuse_programs(self) -> None:
+        """End all programs for good, even if another thread is about to start the next one."""
+        with self._starting:
+            self._is_closed = True
+        self.end_programs()
+
     def close(self) -> None:
         """End all programs, and check that the machine is as it was found."""
-        self.end_programs()
+        self.refuse_programs()
         wait_until(lambda: not self.processes(), seconds=30, why="the GPU has no process")
         refused = self.refused_calls()
         assert not refused, f"A process tried to change a GPU, with {set(refused)}"

@@ -44,7 +44,7 @@ class StandInMachine(GpuMachine):
         self._uses = {}
         self._show_uses({})
         super().__init__(folder, python)
-        self._is_closed = threading.Event()
+        self._is_stopped = threading.Event()
         self._driver = threading.Thread(target=self._follow_programs, daemon=True)
         self._driver.start()
 
@@ -70,7 +70,7 @@ class StandInMachine(GpuMachine):
         assert self.library.read("changed_by") is None, "A write has reached the library"
 
     def stop_driver(self):
-        self._is_closed.set()
+        self._is_stopped.set()
         self._driver.join()
 
     def _number(self, name):
@@ -107,7 +107,7 @@ class StandInMachine(GpuMachine):
         millijoules = self._number("total_energy_consumption")
         reported = set()
         last = time.perf_counter()
-        while not self._is_closed.wait(0.1):
+        while not self._is_stopped.wait(0.1):
             now = time.perf_counter()
             millijoules += round(1000 * self._watts * (now - last))
             last = now

@@ -50,6 +50,7 @@ class Training:
         self.folder.mkdir()
         # Lightning starts its ranks itself, but Trainer needs a launcher.
         torchrun = ["-m", "torch.distributed.run", "--standalone", "--nproc-per-node=1"]
+        torchrun.append("--local-addr=127.0.0.1")  # the host's name may not resolve
         launcher = torchrun if words.startswith("trainer") and "--parallel" in words else []
         script = [str(PROGRAMS / "train.py"), *words.split(), f"--pause-at={pause_at}"]
         self._command = [machine.python, *launcher, *script]

@@ -32,13 +32,14 @@ def parse_options():
     return parser.parse_args()
 
 
-def end_step(step, options):
+def end_step(step, wrapped_model, options):
     if DEVICE == "cuda":
         torch.cuda.synchronize()
     print(f"\nstep {step}\nseconds {time.perf_counter()}", flush=True)
     if step == options.pause_at:
         names = {path.read_text().strip() for path in Path("/proc/self/task").glob("*/comm")}
-        print("threads", *sorted(names), flush=True)
+        print("threads", *sorted(names))
+        print("wrapper", type(wrapped_model).__name__, flush=True)
         for _ in range(20 * LONGEST_PAUSE_SECONDS):
             if os.path.exists("pause"):
                 time.sleep(0.05)
@@ -64,7 +65,7 @@ def run_trainer(options):
 
     class Steps(transformers.TrainerCallback):
         def on_step_end(self, args, state, control, **_):
-            end_step(state.global_step, options)
+            end_step(state.global_step, trainer.model_wrapped, options)
 
     class NoisyTrainer(transformers.Trainer):
         def compute_loss(self, model, inputs, return_outputs=False, **_):
@@ -134,7 +135,7 @@ def run_lightning(options):
             return (self.net(clean + noise) - noise).square().mean()
 
         def on_train_batch_end(self, *_):
-            end_step(self.global_step, options)
+            end_step(self.global_step, self.trainer.strategy.model, options)
 
         def configure_optimizers(self):
             return torch.optim.AdamW(self.parameters(), 1e-3)
@@ -149,6 +150,8 @@ def run_lightning(options):
         devices=1,
         strategy=options.parallel or "auto",
         precision=precisions[options.precision],
+        # Otherwise Lightning starts MPI, if mpi4py is installed, to look for other ranks.
+        plugins=[lightning.pytorch.plugins.environments.LightningEnvironment()],
         logger=False,
         enable_progress_bar=False,
         enable_model_summary=False,

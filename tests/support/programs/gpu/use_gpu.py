@@ -56,9 +56,10 @@ class Jax:
         return [device.device_kind for device in self.jax.devices("gpu")]
 
     def allocate(self, size_bytes):
-        self.block = self.jax.numpy.zeros(size_bytes // 4, "float32").block_until_ready()
+        # In this order, because each region that JAX reserves is at least as large as the last.
         small = self.jax.numpy.ones((64, 64))
         (small @ small).block_until_ready()
+        self.block = self.jax.numpy.zeros(size_bytes // 4, "float32").block_until_ready()
 
 
 class StandIn:
