@@ -239,7 +239,10 @@ def test_finished_runs_of_a_hydra_sweep_are_not_trained_again(job, server):
 @slow
 def test_notebook_resumes_although_its_kernel_has_another_command_line(job):
     kernel = job.folder / "ipykernel_launcher.py"
-    kernel.write_text(f"import sys; sys.path.append({str(PROGRAMS)!r}); import lightning_cases")
+    kernel.write_text(
+        f"import runpy, sys; sys.path.append({str(PROGRAMS)!r})\n"
+        "runpy.run_module('lightning_cases', run_name='__main__')"
+    )
     first = job.stopped_after("step 5", kernel, "-f", "/run/kernel-a.json")
 
     attempts = [first, job.start(kernel, "-f", "/run/kernel-b.json").finish()]
