@@ -205,6 +205,7 @@ def _imports(words: list[str]) -> list[str]:
         "trainer": ["transformers.trainer", "transformers.models.gpt2.modeling_gpt2"],
         "trainer_trl": ["trl.trainer.sft_trainer"],
         "lightning": ["lightning"],
+        "ipykernel": ["lightning"],
         "generated": [*TRAINER_MODULES, "lightning"],
         "three_way": [*TRAINER_MODULES, "lightning", "pytorch_lightning"],
         "upstream": [*TRAINER_MODULES, "lightning", "pytorch_lightning", "trl.trainer.sft_trainer"],
