@@ -118,6 +118,7 @@ def run_trainer(options):
 
 def run_lightning(options):
     import lightning
+    from lightning.pytorch.plugins.environments import LightningEnvironment
 
     class Denoiser(lightning.LightningModule):
         def __init__(self):
@@ -151,7 +152,7 @@ def run_lightning(options):
         strategy=options.parallel or "auto",
         precision=precisions[options.precision],
         # Otherwise Lightning starts MPI, if mpi4py is installed, to look for other ranks.
-        plugins=[lightning.pytorch.plugins.environments.LightningEnvironment()],
+        plugins=[LightningEnvironment()],
         logger=False,
         enable_progress_bar=False,
         enable_model_summary=False,
