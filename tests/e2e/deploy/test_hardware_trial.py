@@ -20,7 +20,8 @@ DEFAULT_LIMITS = "esnode metrics | grep -c '^esnode_gpu_power_limit_watts.* 700'
 
 def trial_commands():
     page = (REPOSITORY / "docs/platform-matrix.md").read_text(encoding="utf-8")
-    block = re.search(r"(?m)(^    .*\n)+", page.partition("What 1.0 waits for\n")[2])[0]
+    section = page.partition("The self-test changes the power limits")[2]
+    block = re.search(r"(?m)(^    .*\n)+", section)[0]
     return [line.strip() for line in block.splitlines()]
 
 
