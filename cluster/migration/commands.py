@@ -1,9 +1,9 @@
 """Drain and reclaim commands and their stable encoding in the operator log.
 
-To *drain* a node is to move its jobs away and start no new ones on it. Only one node *owns* a job,
-and may run it. Normally the owner passes the job on by signing an *ownership token*, which raises
-the job's *epoch*, a counter of its changes of owner. If the owner is powered off, an operator
-*reclaims* the job: the command names a new owner and a higher epoch.
+To *drain* a node or a GPU is to move its jobs away and start no new ones on it. Only one node
+*owns* a job, and may run it. Normally the owner passes the job on by signing an *ownership token*,
+which raises the job's *epoch*, a counter of its changes of owner. If the owner is powered off, an
+operator *reclaims* the job: the command names a new owner and a higher epoch.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,10 +19,13 @@ from cluster.migration import queue_rules
 from cluster.migration.ownership import read_epoch, read_job
 
 DRAIN = "work-drain"
+GPU_DRAIN = "work-gpu-drain"
+"""A kind of its own, so that no earlier agent can take it for a drain of the whole node."""
 RECLAIM = "work-reclaim"
-KINDS = (DRAIN, RECLAIM)
+KINDS = (DRAIN, GPU_DRAIN, RECLAIM)
 TEXT_CHARACTERS_MAX = 200
 _FORMAT = 1
+_NO_REASON = "by an operator"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +33,17 @@ class Drain:
     """Starts or ends the draining of a node."""
 
     node_id: NodeId
+    is_on: bool
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GpuDrain:
+    """Starts or ends the draining of one GPU."""
+
+    node_id: NodeId
+    """Needed beside the UUID: a card without one is identified by its PCI address."""
+    uuid: str
     is_on: bool
     reason: str = ""
 
@@ -47,7 +61,7 @@ class Reclaim:
     """How the operator knows that the owner's machine is off."""
 
 
-WorkloadCommand: TypeAlias = Drain | Reclaim
+WorkloadCommand: TypeAlias = Drain | GpuDrain | Reclaim
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +70,8 @@ class WorkloadCommands:
 
     drained: Mapping[NodeId, str] = field(default_factory=dict)
     """Drain reasons by node."""
+    drained_gpus: Mapping[NodeId, Mapping[str, str]] = field(default_factory=dict)
+    """Drain reasons by node and GPU UUID. They are independent of the node's own drain."""
     reclaimed: Mapping[str, Reclaim] = field(default_factory=dict)
     """The highest-epoch reclaim of each job; of equal epochs, the first in log order."""
     unread: tuple[str, ...] = ()
@@ -68,6 +84,7 @@ class WorkloadCommands:
 def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
     """Replay drain, reclaim and queue records, given in log order."""
     drained: dict[NodeId, str] = {}
+    drained_gpus: dict[NodeId, dict[str, str]] = {}
     reclaimed: dict[str, Reclaim] = {}
     unread: list[str] = []
     powered_off: dict[str, frozenset[NodeId]] = {}
@@ -87,9 +104,13 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
             continue
         match command:
             case Drain(node_id=node_id, is_on=True, reason=reason):
-                drained[node_id] = reason or "by an operator"
+                drained[node_id] = reason or _NO_REASON
             case Drain(node_id=node_id):
                 drained.pop(node_id, None)
+            case GpuDrain(node_id=node_id, uuid=uuid, is_on=True, reason=reason):
+                drained_gpus.setdefault(node_id, {})[uuid] = reason or _NO_REASON
+            case GpuDrain(node_id=node_id, uuid=uuid):
+                drained_gpus.get(node_id, {}).pop(uuid, None)
             case Reclaim(job=job, epoch=epoch):
                 known = reclaimed.get(job)
                 if known is None or epoch > known.epoch:
@@ -99,6 +120,7 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
                     powered_off[job] |= {command.from_node}
     return WorkloadCommands(
         drained=drained,
+        drained_gpus=drained_gpus,
         reclaimed=reclaimed,
         unread=tuple(unread),
         powered_off=powered_off,
@@ -112,6 +134,9 @@ def encode_workload_command(command: WorkloadCommand) -> tuple[str, bytes]:
         case Drain():
             reason = _check_text(command.reason)
             return DRAIN, encode_document((_FORMAT, command.node_id, command.is_on, reason))
+        case GpuDrain(node_id=node_id, uuid=uuid, is_on=is_on, reason=reason):
+            body = (_FORMAT, node_id, _check_uuid(uuid), is_on, _check_text(reason))
+            return GPU_DRAIN, encode_document(body)
         case Reclaim():
             fields = (
                 _FORMAT,
@@ -129,6 +154,19 @@ def decode_workload_command(kind: str, body: bytes) -> WorkloadCommand:
     match kind, decode_document(body):
         case "work-drain", (1, bytes() as node_id, bool() as is_on, str() as reason):
             return Drain(node_id=_read_node_id(node_id), is_on=is_on, reason=_check_text(reason))
+        case "work-gpu-drain", (
+            1,
+            bytes() as node_id,
+            str() as uuid,
+            bool() as is_on,
+            str() as why,
+        ):
+            return GpuDrain(
+                node_id=_read_node_id(node_id),
+                uuid=_check_uuid(uuid),
+                is_on=is_on,
+                reason=_check_text(why),
+            )
         case "work-reclaim", (
             1,
             str() as job,
@@ -152,6 +190,12 @@ def _read_node_id(data: bytes) -> NodeId:
     if len(data) != KEY_ID_BYTES:
         raise Malformed("invalid node id")
     return NodeId(data)
+
+
+def _check_uuid(uuid: str) -> str:
+    if not uuid:
+        raise Malformed("the GPU's UUID is empty")
+    return _check_text(uuid)
 
 
 def _check_text(text: str) -> str:

@@ -14,13 +14,14 @@ from collections.abc import Sequence
 from cluster.base.codec import Value, encode_document
 from cluster.base.rows import printable
 from cluster.base.structs import replace
-from cluster.status.conditions import Condition, ConditionKind, Severity
+from cluster.status.conditions import GPU_DRAIN_KINDS, Condition, ConditionKind, Severity
 
 _BYTES_MAX = 400
 _COUNT_MAX = 15
 _NAME_CHARACTERS_MAX = 48
 _MESSAGE_CHARACTERS_MAX = 160
 _SINCE_MAX = 2**33
+_NOTICES_WITH_MESSAGES = (ConditionKind.CONDITION_IGNORED, *GPU_DRAIN_KINDS)
 _FOLDER = re.compile(r"(?<!\S)/\S{20,}/")
 """The folder of a long absolute path."""
 
@@ -28,8 +29,8 @@ _FOLDER = re.compile(r"(?<!\S)/\S{20,}/")
 def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room: int) -> Value:
     """Fit the conditions, most severe first, and then their messages into `room` bytes.
 
-    Notices are frequent and lasting, so their messages are not sent. The exception is an ignored
-    condition, which is a fault that only its message describes.
+    Notices are frequent and lasting, so their messages are not sent. The exceptions are an ignored
+    fault and a drained GPU, because only the message names the fault, or the GPU and the reason.
     """
     ordered = sorted(conditions, key=lambda condition: condition.rank)
     total = len(ordered) + omitted_count
@@ -42,10 +43,7 @@ def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room:
     while entries and not fits():
         entries.pop()
     for index, condition in enumerate(ordered[: len(entries)]):
-        if (
-            condition.severity is not Severity.INFO
-            or condition.kind == ConditionKind.CONDITION_IGNORED
-        ):
+        if condition.severity is not Severity.INFO or condition.kind in _NOTICES_WITH_MESSAGES:
             entries[index] = _entry(condition, condition.message)
             if not fits():
                 entries[index] = _entry(condition, "")

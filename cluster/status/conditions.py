@@ -83,6 +83,8 @@ class ConditionKind(StrEnum):
     AGENT_STOPPED = "agent_stopped"
     DRAINING = "draining"
     DRAINED = "drained"
+    GPU_DRAINING = "gpu_draining"
+    GPU_DRAINED = "gpu_drained"
     MOVING = "moving"
     SCHEDULER_DRAINED = "scheduler_drained"
     SCHEDULER_BLOCKED = "scheduler_blocked"
@@ -289,16 +291,21 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.AGENT_STOPPED: KindTraits(_INFO, "The agent was stopped cleanly"),
     _K.DRAINING: KindTraits(_INFO, "The node is being drained"),
     _K.DRAINED: KindTraits(_INFO, "The node is drained"),
+    _K.GPU_DRAINING: KindTraits(
+        _INFO, "A GPU is being drained, and is still in use", is_cluster_warning=True
+    ),
+    _K.GPU_DRAINED: KindTraits(_INFO, "A GPU is drained", is_cluster_warning=True),
     _K.MOVING: KindTraits(_INFO, "A job is migrating from the node"),
     _K.SCHEDULER_DRAINED: KindTraits(_INFO, "The node is drained in Slurm or Kubernetes"),
     _K.SCHEDULER_BLOCKED: KindTraits(_INFO, "A drain or migration in the scheduler is held back"),
     _K.FAN_ABSENT: KindTraits(_INFO, "A fan is dead or absent", has_flag=False),
     _K.CONDITION_IGNORED: KindTraits(
-        _INFO, "A condition is ignored because of ignore_conditions", has_flag=False
+        _INFO, "A fault is in ignore_conditions, or its GPU is drained", has_flag=False
     ),
 }
 GATE_CLOSED_PREFIX = "The power gate is closed: "
 """Precedes the gate's reason in the message of `POWER_GATE_CLOSED`."""
+GPU_DRAIN_KINDS = (_K.GPU_DRAINING, _K.GPU_DRAINED)
 _CONTROLLER_KINDS = (_K.CONTROLLER_FAILING, _K.OBSERVE, _K.RATE_LIMITED)
 
 

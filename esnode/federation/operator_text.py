@@ -25,7 +25,7 @@ from cluster.identity.operator_records import (
 from cluster.migration import queue_rules
 from cluster.migration.cancellation import is_cancellation
 from cluster.migration.commands import KINDS as WORK_KINDS
-from cluster.migration.commands import Drain, Reclaim, decode_workload_command
+from cluster.migration.commands import Drain, GpuDrain, Reclaim, decode_workload_command
 from cluster.power.declarations import DECLARATION_KIND, decode_declaration
 from cluster.power.domain_ids import domain_id_of
 from cluster.power.freeze import FREEZE_KIND, FreezeCommand, decode_freeze_command
@@ -47,7 +47,7 @@ from cluster.power.units import WATTS_MAX
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.text import watts_text
 from esnode.base.times import utc_text
-from esnode.federation import profile_records
+from esnode.federation import profile_records, rate_records
 from esnode.power.wiring.ids import is_circuit_domain
 from esnode.power.wiring.intent import INTENT_KIND, decode_intent
 from esnode.power.wiring.record import WIRING_KIND, decode_wiring
@@ -130,6 +130,8 @@ def _describe_statement(signed: SignedRecord, name_of: NodeNameLookup) -> str:
             return "concurrent commands were merged"
         case OpaqueCommand(kind=profile_records.KIND, body=body):
             return profile_records.describe_profile_record(body)
+        case OpaqueCommand(kind=rate_records.KIND, body=body):
+            return rate_records.describe_rate_record(body)
         case OpaqueCommand(kind=kind):
             return f"{kind} (not supported by this version)"
 
@@ -265,6 +267,10 @@ def _describe_job_command(kind: str, body: bytes, name_of: NodeNameLookup) -> st
             return f"node {name_of(node_id)} is to be drained{_note_suffix(reason)}"
         case Drain(node_id=node_id):
             return f"node {name_of(node_id)} accepts jobs again"
+        case GpuDrain(node_id=node_id, uuid=uuid, is_on=True, reason=reason):
+            return f"{uuid} of node {name_of(node_id)} is to be drained{_note_suffix(reason)}"
+        case GpuDrain(node_id=node_id, uuid=uuid):
+            return f"{uuid} of node {name_of(node_id)} is no longer drained"
         case Reclaim(job=job, from_node=source) as reclaim if is_cancellation(reclaim):
             return f"job {job} of the removed node {name_of(source)} was cancelled"
         case Reclaim(job=job, from_node=source, to_node=target, evidence=evidence):
