@@ -141,6 +141,8 @@ class NodeState:
     """None if the state has no room for it."""
     pooled_draw_watts: float | None = None
     """The draw by which the node regulates; None while it keeps within its own allowance."""
+    control_modes: str = ""
+    """A letter for each controller's configured mode. Empty if the state has no room for it."""
 
     def gpu_mean(self, values: tuple[float | None, ...]) -> float | None:
         """The mean of one value over the GPUs that have it."""

@@ -115,8 +115,8 @@ def encode_node_state(state: NodeState) -> bytes:
             encode_document((*fields, *before_conditions, *trimmed_after))
         )
         conditions = encode_conditions(state.conditions, state.omitted_condition_count, free_bytes)
-    # The work digest and the GPUs' demands only inform, so they take no room from accounts, meters
-    # or conditions.
+    # The work digest, the GPUs' demands and the control modes only inform, so they take no room
+    # from accounts, meters or conditions.
     for extras in _informative_fields(state):
         data = encode_document(
             (
@@ -124,7 +124,7 @@ def encode_node_state(state: NodeState) -> bytes:
                 *before_conditions,
                 conditions,
                 *after_conditions,
-                *_last_fields(state, extras),
+                *_last_fields(state, extras, state.control_modes),
             )
         )
         if len(data) <= STATE_BYTES_MAX:
@@ -134,12 +134,16 @@ def encode_node_state(state: NodeState) -> bytes:
     )
 
 
-def _last_fields(state: NodeState, informative: tuple[Value, ...]) -> tuple[Value, ...]:
-    """Append the pooled draw. Peers rely on that field, so it is never omitted for lack of room."""
-    if state.pooled_draw_watts is None:
-        return informative
+def _last_fields(
+    state: NodeState, informative: tuple[Value, ...], modes: str = ""
+) -> tuple[Value, ...]:
+    """Append the pooled draw and the modes. Peers rely on that draw, so it is never omitted."""
+    pooled = state.pooled_draw_watts
+    last = _trim_defaults(
+        (None if pooled is None else _scale(max(1.0, pooled), 1), _truncate(modes))
+    )
     omitted = (None,) * (_INFORMATIVE_FIELDS - len(informative))
-    return (*informative, *omitted, _scale(max(1.0, state.pooled_draw_watts), 1))
+    return (*informative, *omitted, *last) if last else informative
 
 
 def _informative_fields(state: NodeState) -> Iterator[tuple[Value, ...]]:
@@ -149,6 +153,8 @@ def _informative_fields(state: NodeState) -> Iterator[tuple[Value, ...]]:
     if state.work is not None:
         yield (encode_work(state.work),)
         yield (encode_work(state.work.without_names()),)
+    if state.control_modes:
+        yield ()
 
 
 def _encode_demands(gpus: Sequence[GpuDigest]) -> tuple[Value, ...]:
@@ -227,6 +233,7 @@ def decode_node_state(data: bytes) -> NodeState:
         work=decode_work(after_waiting.next()),
         gpus=_with_demands(state.gpus, after_waiting.next(), after_waiting.next()),
         pooled_draw_watts=after_waiting.scaled_or_none(1),
+        control_modes=after_waiting.text(),
     )
 
 

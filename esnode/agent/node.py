@@ -42,6 +42,7 @@ from esnode.base.signals import run_with_graceful_shutdown
 from esnode.base.state_dir import StateDirectory, StateInUse, StateUnusable
 from esnode.base.timer import next_aligned_time
 from esnode.config import KEYS, Config, ConfigError, LoadedConfig
+from esnode.config.cluster_rates import RATE_KEYS, with_cluster_rates
 from esnode.jobs.supervisor.system_state import is_system_stopping
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.node.departure import Stop
@@ -120,7 +121,7 @@ class Node:
         keeper = ConfigKeeper(components.state_folder, components.power, lambda: self._loaded)
         self._controllers = make_controllers(components, self._own_state, keeper)
         self._endpoints = make_endpoints(
-            components, settings=lambda: replace(self._loaded, config=self.config)
+            components, settings=lambda: replace(self._loaded_with_rates(), config=self.config)
         )
         self._publisher = make_publisher(components, self._controllers)
         self._supervisor = components.supervisor
@@ -175,6 +176,7 @@ class Node:
 
     def _tick(self, now: float) -> None:
         """Derive a snapshot, pass it to each controller, and publish it."""
+        self._follow_cluster_rates()
         snapshot = self._take_snapshot(now)
         for name, controller in self._controllers.items():
             self._supervisor.observe(name, controller, snapshot)
@@ -196,7 +198,7 @@ class Node:
         except ConfigError as error:
             self._report_refused_reload(error)
             return
-        self._apply_config(self._without_restart_keys(self._loaded.config))
+        self._apply_config(self._without_restart_keys(self._loaded_with_rates().config))
         self._counters.reloads_total += 1
         self._counters.is_last_reload_successful = True
         log.info("reload_applied", file=str(self._loaded.file or ""))
@@ -350,6 +352,16 @@ class Node:
             self._show(self.addresses, latest.status)
 
     # Details of a reload
+
+    def _loaded_with_rates(self) -> LoadedConfig:
+        return with_cluster_rates(self._loaded, self._components.cluster_rates.rates)
+
+    def _follow_cluster_rates(self) -> None:
+        host = self.cluster_service.host
+        if host is not None and self._components.cluster_rates.follow(host.peer.roster.log.records):
+            new = self._loaded_with_rates().config
+            self.config = replace(self.config, **{key: getattr(new, key) for key in RATE_KEYS})
+            self._pipeline.settings = settings_of(self.config)
 
     def _report_refused_reload(self, error: ConfigError) -> None:
         self._counters.reload_failures_total += 1

@@ -3,7 +3,7 @@
 import json
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
 from functools import partial
@@ -17,6 +17,7 @@ from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail, flags_gi
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.remote import require_local, require_local_option
 from esnode.cli.shared.text import echo, fitted
+from esnode.config.cluster_rates import RATE_KEYS
 from esnode.config.keys import KEYS
 from esnode.config.load import (
     FILE_NAME,
@@ -58,7 +59,7 @@ def config() -> None:
     """Show or change the configuration.
 
     Precedence, highest first: flags, environment variables (ESNODE_KEY), esnode.toml (--config, the
-    working directory, or /etc/esnode), defaults.
+    working directory, or /etc/esnode), the cluster's prices, defaults.
 
     \b
     esnode config show
@@ -85,6 +86,8 @@ def show(ctx: click.Context, as_json: bool, show_all: bool, setting: str | None 
     loaded = config_or_exit(ctx)
     for warning in loaded.warnings:
         echo(f"esnode: warning: {warning}", err=True)
+    if setting is None or setting.replace("-", "_") in RATE_KEYS:
+        loaded = _with_cluster_rates(loaded)
     entries = _entries(loaded, show_all=show_all or setting is not None)
     if setting is not None:
         entries = [_entry_of(entries, setting)]
@@ -101,6 +104,15 @@ def show(ctx: click.Context, as_json: bool, show_all: bool, setting: str | None 
         return
     rows = [[entry["key"], _shown(entry["value"]), _origin_text(entry)] for entry in entries]
     echo(fitted(table(["KEY", "VALUE", "FROM"], rows, widest={1: VALUE_COLUMNS})))
+
+
+def _with_cluster_rates(loaded: LoadedConfig) -> LoadedConfig:
+    folder = agent_folder(loaded)
+    if not any(os.path.exists(folder / name) for name in ("agent.sock", "identity")):
+        return loaded
+    from esnode.cli.cluster_config import with_agents_rates
+
+    return with_agents_rates(loaded, folder)
 
 
 def _origin_text(entry: _Entry) -> str:
@@ -184,16 +196,40 @@ def _shown(value: object) -> str:
             return str(value)
 
 
+_for_cluster = click.option(
+    "--cluster",
+    "is_for_cluster",
+    is_flag=True,
+    help="On every node, signed with the operator key. Only for prices and the carbon intensity.",
+)
+_operator_dir = click.option(
+    "--operator-dir", metavar="DIR", help="With --cluster. Default: ~/.config/esnode/CLUSTER."
+)
+
+
+def _change_cluster(
+    ctx: click.Context, values: Mapping[str, str | None], operator_dir: str | None
+) -> None:
+    from esnode.cli.cluster_config import change_cluster_rates
+
+    change_cluster_rates(ctx, values, operator_dir)
+
+
 @config.command("set")
 @click.argument("assignment", nargs=-1, required=True, metavar="KEY=VALUE...")
+@_for_cluster
+@_operator_dir
 @click.pass_context
-def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
+def set_(
+    ctx: click.Context, assignment: tuple[str, ...], is_for_cluster: bool, operator_dir: str | None
+) -> None:
     """Set keys in the configuration file, preserving comments and order.
 
     \b
     esnode config set scrape_interval=1s
     esnode config set power_control=observe    shadow mode; enforce ends it
     esnode config set orchestrator.token=... tags=env=prod,row=7
+    esnode config set --cluster gpu_price_per_hour=2.5 energy_price_currency=EUR
 
     Edits the active file, or creates esnode.toml. The output says whether a running agent needs
     SIGHUP or a restart. Setting only `socket` creates ~/.config/esnode/esnode.toml. A value that
@@ -206,6 +242,10 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
             fail(f"{text!r} is not KEY=VALUE, e.g. scrape_interval=1s", code=EXIT_USAGE)
         if changes.setdefault(key.strip(), value) != value:
             fail(f"{key.strip()} is given twice with different values; keep one", code=EXIT_USAGE)
+    if is_for_cluster:
+        _change_cluster(ctx, changes, operator_dir)
+        return
+    _refuse_operator_dir(operator_dir)
     file = _write(ctx, changes)
     advice = "" if changes.keys() == {"socket"} else f"; {_how_to_apply(changes)}"
     echo(f"{file}: {', '.join(changes)} set{advice}")
@@ -216,14 +256,23 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
 
 @config.command("unset")
 @click.argument("names", nargs=-1, required=True, metavar="KEY...")
+@_for_cluster
+@_operator_dir
 @click.pass_context
-def _unset(ctx: click.Context, names: tuple[str, ...]) -> None:
+def _unset(
+    ctx: click.Context, names: tuple[str, ...], is_for_cluster: bool, operator_dir: str | None
+) -> None:
     """Remove keys from the configuration file, so that their defaults apply.
 
     \b
     esnode config unset scrape_interval
     esnode config unset tls_certificate_path tls_key_path
+    esnode config unset --cluster gpu_price_per_hour
     """
+    if is_for_cluster:
+        _change_cluster(ctx, dict.fromkeys(names), operator_dir)
+        return
+    _refuse_operator_dir(operator_dir)
     from esnode.cli.setup_checks import file_problems, warn
     from esnode.config.edit import unset_keys
 
@@ -241,6 +290,11 @@ def _unset(ctx: click.Context, names: tuple[str, ...]) -> None:
         if name not in removed:
             echo(f"{file}: {name} is not set there")
     warn(file_problems(file, [name for name in names if name in KEYS], is_named=bool(named)))
+
+
+def _refuse_operator_dir(operator_dir: str | None) -> None:
+    if operator_dir is not None:
+        raise click.UsageError("--operator-dir needs --cluster.")
 
 
 def _named_file(ctx: click.Context) -> Path | None:

@@ -77,7 +77,7 @@ class Origin:
     """The source of a configuration value."""
 
     source: str
-    """``flag``, ``environment``, ``file`` or ``default``."""
+    """``flag``, ``environment``, ``file``, ``cluster`` or ``default``."""
     where: str
     """The flag, the variable, or the file's path; empty for a default."""
     via: str = ""
@@ -97,6 +97,8 @@ class LoadedConfig:
     """The unparsed values that are set, as JSON types. As `flags`, they give the same settings."""
     problems: tuple[str, ...] = ()
     """The mistakes because of which these settings stand in for the configured ones."""
+    cluster_rates: Mapping[str, float | str] = field(default_factory=dict)
+    """What the cluster sets, whether or not it applies here. See `with_cluster_rates`."""
 
     def dormant_keys_in_use(self) -> tuple[str, ...]:
         """Return the keys that are set but have no effect."""

@@ -143,6 +143,7 @@ class WarningCode(_Code):
     RECORDS_LOST = "records-lost", "Data was missing from this node's disk at startup"
     UDP_BLOCKED = "udp-blocked", "A failed member answers on TCP, but not on UDP"
     UNANSWERED = "unanswered", "No member responds to this node"
+    CONTROL_MODES_DIFFER = "control-modes-differ", "Nodes have different control modes"
     VERSION_SKEW = "version-skew", "Agents are more than one minor version apart"
 
 

@@ -83,6 +83,8 @@ NEXT_STEPS = {
     "details.",
     "rack-shadow-mode": "`esnode report` predicts the gain. To enforce, set power_control = "
     '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',
+    "control-modes-differ": "`esnode nodes --wide` shows each node's modes. If the difference is "
+    "not intended, change them with `esnode config set` on the node, and restart its agent.",
     "control-paused": "Run `esnode control resume` on {node}.",
     "gpus-released": "Once the driver work is done, run `esnode release --resume` on {node}.",
     "users-refused": 'If {node} should run no jobs of other nodes, set jobs_from_peers = "none" on '

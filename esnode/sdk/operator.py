@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from esnode.sdk.agent import Agent
     from esnode.sdk.base.outcome import Outcome
     from esnode.sdk.base.plan import Plan
+    from esnode.sdk.cluster.rates import RatesPlan
     from esnode.sdk.cluster.recovery import RecoveryPlan
     from esnode.sdk.curtailment.freeze import FreezePlan
     from esnode.sdk.curtailment.limits import LimitCancellationPlan, LimitPlan
@@ -416,6 +417,20 @@ class Operator:
         from esnode.sdk.jobs.drains import plan_undrain
 
         return plan_undrain(self._session, node)
+
+    @translated()
+    def plan_rates(self, **values: float | str | None) -> "RatesPlan":
+        """Plan the prices of every node that sets none itself, as `config set --cluster` does.
+
+        The plan's warnings name the nodes that override them, are too old, or do not answer.
+
+        Args:
+            values: `energy_price_per_kilowatt_hour`, `gpu_price_per_hour`, `energy_price_currency`
+                or `carbon_intensity_grams_per_kilowatt_hour`. None removes a key.
+        """
+        from esnode.sdk.cluster.rates import plan_rates
+
+        return plan_rates(self._session, values)
 
     @translated()
     def plan_freeze(self, *, reason: str, rack: str | None = None) -> "FreezePlan":

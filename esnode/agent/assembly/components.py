@@ -36,6 +36,7 @@ from esnode.control.policy.service import PolicyService
 from esnode.control.policy.serving_reserves import ServingReserves
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.gate_reports import GateReporter
+from esnode.federation.rate_records import ClusterRates
 from esnode.federation.service import ClusterService
 from esnode.insights.accounting import collector
 from esnode.jobs.inventory.workloads import OWN
@@ -117,6 +118,7 @@ class Components:
             agent_version=__version__,
             power=self.power,
         )
+        self.cluster_rates = ClusterRates()
         self.gate_reporter = GateReporter(self.cluster, self.power, config.cluster_bind.host)
         self.limit_recorder = LimitRecorder(self.power, self.emitter("power"))
         self.fallback_recorder = FallbackRecorder(self.power, self.emitter("power"))

@@ -21,6 +21,7 @@ from esnode.federation.discovery import metrics_endpoint_of
 from esnode.federation.node_state import digest
 from esnode.federation.reports import membership_conditions
 from esnode.federation.status.condition_flags import flags_of
+from esnode.federation.status.control_modes import encode_modes
 from esnode.jobs.cluster.stats import count_for_rack
 from esnode.model.readings.snapshot import Snapshot
 from esnode.power.forecast.declared_work import DeclaredWork
@@ -124,4 +125,5 @@ def gossiped_state(
         work=components.migration.listing.digest(),
         flags=flags_of(conditions),
         conditions=conditions,
+        control_modes=encode_modes(components.current_config()),
     )

@@ -44,6 +44,7 @@ from cluster.status.summary import ObservedNode, summarise
 from cluster.status.work import add_gpu_counts
 from esnode.base.times import utc_text
 from esnode.federation.status.condition_flags import OVERHEATING, THERMAL_SLOWDOWN, conditions_of
+from esnode.federation.status.control_modes import decode_modes
 from esnode.model.documents.cluster import (
     MemberGpus,
     MemberStatus,
@@ -223,6 +224,7 @@ def describe_node(
         "address": row.address,
         "observed_address": row.observed_address,
         "version": None if state is None else state.agent_version or None,
+        "control_modes": None if state is None else decode_modes(state.control_modes),
         "epoch": row.epoch,
         "sequence": row.sequence,
         "power": {

@@ -7,6 +7,7 @@ about itself by gossip. Some conditions become warnings here.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.members import DEPARTED_STATES, PRESUMED_UP_STATES, SILENT_STATES
@@ -28,6 +29,7 @@ from esnode.federation.status.condition_flags import (
     conditions_of,
     controller_advice,
 )
+from esnode.federation.status.control_modes import decode_modes, differences
 from esnode.federation.status.domains import domain_draw_watts
 from esnode.federation.status.freezes import freeze_warnings
 from esnode.federation.status.key_expiry import key_warnings
@@ -47,6 +49,7 @@ KEY_CONTESTED = (
     "another machine is using this node's key (a cloned disk?): stop one of them, then have it "
     "leave and rejoin with a token"
 )
+_MODE_GROUPS_MAX = 3
 _SHADOW = "shadow mode: nothing is enforced"
 RESTART_SECONDS = 60.0
 """An agent restart or upgrade is expected to finish within this time."""
@@ -114,6 +117,7 @@ def find_warnings(
         *_name_warnings(rows, faults),
         *_certificate_warnings(rows, faults),
         *_version_warnings(rows, racks),
+        *_mode_notices(rows),
     ]
     # A rack is not dark if one of its nodes answers on TCP.
     refuted = {(WarningCode.RACK_DARK, row.rack) for row in rows if row.node_id in faults.tcp_only}
@@ -503,6 +507,18 @@ def _certificate_warnings(
             yield _warning(code, "warning", row.name, status.alarm)
     for code, severity, text in key_warnings(faults.operators, faults.now_unix_seconds):
         yield _warning(code, severity, "cluster", text)
+
+
+def _mode_notices(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
+    """A difference can be intended, as during a trial, so it degrades nothing."""
+    modes_by_node = {
+        row.name: modes
+        for row in rows
+        if row.state and row.status not in DEPARTED_STATES
+        if (modes := decode_modes(row.state.control_modes))
+    }
+    if text := "; ".join(islice(differences(modes_by_node), _MODE_GROUPS_MAX)):
+        yield _warning(WarningCode.CONTROL_MODES_DIFFER, "info", "cluster", text)
 
 
 def _version_warnings(

@@ -35,6 +35,14 @@ class SwitchSetting(TypedDict):
     source: str
 
 
+class RateSources(TypedDict):
+    """The prices, currency and carbon intensity that are set, by key."""
+
+    own: dict[str, float | str]
+    """By this node's flags, variables or file. They rank above the cluster's."""
+    cluster: dict[str, float | str]
+
+
 class AgentSettings(TypedDict):
     """The settings that are no secret. Only the socket shows the file and the overridden keys."""
 
@@ -45,3 +53,4 @@ class AgentSettings(TypedDict):
     switches: dict[str, SwitchSetting]
     file: str | None
     overridden_keys: NotRequired[list[str]]
+    rates: NotRequired[RateSources]

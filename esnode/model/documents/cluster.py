@@ -88,6 +88,8 @@ class MemberStatus(MemberIdentity):
     address: str | None
     observed_address: str | None
     version: str | None
+    control_modes: NotRequired[dict[str, str] | None]
+    """`enforce`, `observe` or `off` for each controller's setting; None if unknown."""
     epoch: int | None
     sequence: int | None
     power: dict[str, Quantity]

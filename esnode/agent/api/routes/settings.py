@@ -1,10 +1,11 @@
-"""`GET /v1/settings`: the collector switches and control exposure in effect."""
+"""`GET /v1/settings`: the collector switches, control exposure and rates in effect."""
 
 from collections.abc import Callable
 from pathlib import Path
 
 from esnode.agent.api.web import App, Request
 from esnode.config import LoadedConfig
+from esnode.config.cluster_rates import own_rates
 from esnode.config.load import FILE_NAME, SYSTEM_FILE
 from esnode.config.metric_sets import SETS
 from esnode.model.documents.agent import AgentSettings
@@ -32,12 +33,13 @@ def add_settings_view(app: App, current: Callable[[], LoadedConfig], *, shows_fi
                 for key in SETS["all"]
             },
             "file": str(_reloaded_file(loaded)) if shows_file else None,
+            "rates": {"own": dict(own_rates(loaded)), "cluster": dict(loaded.cluster_rates)},
         }
         if shows_file:
             document["overridden_keys"] = [
                 key
                 for key, origin in loaded.origins.items()
-                if origin.source not in ("default", "file")
+                if origin.source in ("flag", "environment")
             ]
         return document
 

@@ -82,6 +82,21 @@ def _text(name: str, *path: str, **options: Any) -> Column:
     return Column(name=name, write=lambda row, _: cell_text(find(row, *path)), read=read, **options)
 
 
+def _modes_text(row: Row) -> str | None:
+    """Give the most common control mode and then the exceptions, as in `observe power=enforce`."""
+    modes = find(row, "control_modes")
+    if not modes:
+        return None
+    usual = max(modes.values(), key=list(modes.values()).count)
+    names = {"power_control": "power", "enforcement_mode": "policy"}
+    exceptions = (
+        f"{names.get(key, key.removeprefix('control_'))}={mode}"
+        for key, mode in modes.items()
+        if mode != usual
+    )
+    return " ".join((usual, *exceptions))
+
+
 def _number(
     name: str,
     write: Callable[[object], str],
@@ -344,6 +359,13 @@ NODE_COLUMNS: tuple[Column[MemberStatus], ...] = (
     _number("FLAPS", _score_text, "flaps_ratio", is_wide=True, keeps=2),
     _number("SINCE", short_duration, "state_seconds", measure=SECONDS, is_wide=True, keeps=2),
     _text("SOURCE", "power", "draw_watts", "source", is_wide=True, keeps=2),
+    Column(
+        name="MODES",
+        write=lambda row, _: cell_text(_modes_text(row)),
+        read=_modes_text,
+        is_wide=True,
+        keeps=3,
+    ),
     Column(
         name="ENDS",
         write=lambda row, _: cell_text(find(row, "certificate", "ends_at"))[:10],
