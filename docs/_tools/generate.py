@@ -47,7 +47,8 @@ In order of precedence, a setting comes from:
 1. a flag, before or after the command: `esnode agent --scrape-interval 1s`
 2. an environment variable: `ESNODE_SCRAPE_INTERVAL=1s`
 3. the configuration file: `scrape_interval = "1s"`
-4. the default
+4. for [prices](monitoring/report.md#prices), the cluster: `esnode config set --cluster KEY=VALUE`
+5. the default
 
 The TOML file is `--config FILE` or `ESNODE_CONFIG`, else `./esnode.toml`, else
 `/etc/esnode/esnode.toml`, else `~/.config/esnode/esnode.toml`. A file that is not named

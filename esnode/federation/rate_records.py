@@ -61,10 +61,10 @@ def rates_in(records: Iterable[SignedRecord]) -> RateSettings:
 
 
 def describe_changes(changes: RateChanges) -> str:
-    """Describe changes, as in `gpu_price_per_hour = 2.5, energy_price_currency unset`."""
-    return ", ".join(
-        f"{key} unset" if value is None else f"{key} = {value}" for key, value in changes.items()
-    )
+    """Describe changes, as in `gpu_price_per_hour = 2.5; not set: energy_price_currency`."""
+    values = ", ".join(f"{key} = {value}" for key, value in changes.items() if value is not None)
+    removed = ", ".join(key for key, value in changes.items() if value is None)
+    return "; ".join(filter(None, (values, removed and f"not set: {removed}")))
 
 
 def describe_rate_record(body: bytes) -> str:

@@ -234,6 +234,10 @@ def _returning(target: str, value: object) -> Callable[[], object]:
 
 
 MUTANTS: Mapping[str, Mutant] = {
+    "cluster-price-unread": Mutant(
+        summary="an agent does not follow the prices in the operator log",
+        inject=_returning("esnode.federation.rate_records:ClusterRates.follow", False),
+    ),
     "observer-loses-ledger": Mutant(
         summary="a node that only observed counts its ledger as lost",
         inject=_returning("esnode.power.node.controller:has_gate_file", False),

@@ -31,6 +31,7 @@ SAVING_JOB = "submit n1 c 0; wait 3"
 BUSY = "load n1 1.0; load n2 1.0; load n3 1.0"
 
 FAULTS = {
+    "cluster-price-unread": (TWO_NODES, "wait 3; set-price n1 0.25 restart", "cluster-price"),
     "crashes-uncounted": (TWO_NODES, "wait 3; crash-loop n1 d", "crash-loop"),
     "clock-step-ends-limit": (TWO_NODES, f"{BUDGET}; wait 30; wrong-clock n1 7200", "bound"),
     "supplies-never-fail": (TWO_RACKS, f"{BUSY}; cable n1 even 2 none bank strict", "true-exit"),
