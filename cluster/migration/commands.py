@@ -159,13 +159,13 @@ def decode_workload_command(kind: str, body: bytes) -> WorkloadCommand:
             bytes() as node_id,
             str() as uuid,
             bool() as is_on,
-            str() as why,
+            str() as reason,
         ):
             return GpuDrain(
                 node_id=_read_node_id(node_id),
                 uuid=_check_uuid(uuid),
                 is_on=is_on,
-                reason=_check_text(why),
+                reason=_check_text(reason),
             )
         case "work-reclaim", (
             1,

@@ -1,8 +1,8 @@
 """Decides which jobs should migrate off a node, subject to rate limits.
 
 To *migrate* a job is to checkpoint it, stop it and restart it on another node. A job should leave
-if an operator *drains* its node, if one of its GPUs is failing or too hot, or if the node is
-*short* of power: its cap stays below what its jobs would draw.
+if an operator *drains* its node or one of its GPUs, if such a GPU is failing or too hot, or if the
+node is *short* of power: its cap stays below what its jobs would draw.
 
 `cause_of` says whether a node condition moves a job, and `why_blocked` whether the job may go now.
 Both apply to esnode jobs, Slurm jobs and pods. A policy supplies its own cause.
@@ -71,6 +71,8 @@ class NodeConditions:
 
     drain_reason: str = ""
     """The operator's drain reason; empty if not draining."""
+    drained_gpus: Mapping[str, str] = field(default_factory=dict)
+    """GPUs that an operator drains, with the reason. Only esnode's own jobs leave them."""
     failing: Mapping[str, str] = field(default_factory=dict)
     """GPUs that are about to fail, with the evidence."""
     hot: Mapping[str, str] = field(default_factory=dict)
@@ -192,6 +194,7 @@ def cause_of(
     if conditions.drain_reason:
         return causes.Cause.DRAIN, conditions.drain_reason
     for cause, affected in (
+        (causes.Cause.DRAIN, conditions.drained_gpus),
         (causes.Cause.FAULT, conditions.failing),
         (causes.Cause.HEAT, conditions.hot),
     ):

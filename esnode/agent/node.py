@@ -327,7 +327,10 @@ class Node:
         reading = self.events.with_events(self._collectors.reading())
         with self._supervisor.guard("meters"):
             reading = self._meters.add_node_meter(reading, now)
-        tick = self._pipeline.tick(reading, now=now)
+        out_of_service = frozenset[str]()
+        with self._supervisor.guard("conditions"):
+            out_of_service = self._components.gpu_drains.out_of_service()
+        tick = self._pipeline.tick(reading, now=now, out_of_service=out_of_service)
         for change in tick.changes:
             log_state_change(change)
         read_times = (source.last_success_at_seconds or 0.0 for source in reading.sources)

@@ -25,6 +25,7 @@ from esnode.control.gpu_recoveries import GpuRecoveries
 from esnode.control.hardware_conditions import braked_gpus
 from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import PeerAccess
+from esnode.jobs.cluster.evacuation.gpu_drains import gpu_drain_reasons
 from esnode.jobs.cluster.service import MOVING, why_closed
 from esnode.jobs.manager import WorkloadManager
 from esnode.model.codes import EventCode, EventMessage
@@ -184,7 +185,7 @@ class ConditionMonitor:
                 message = EventMessage(active[key], EventCode.FAULT_BEGAN)
             else:
                 fault = before[key].partition(";")[0]  # without the remedy
-                end = "Now ignored" if ignored.covers(*key) else "No longer reported"
+                end = "Now ignored" if ignored.is_notice(*key) else "No longer reported"
                 message = EventMessage(f"{end}: {fault}", EventCode.FAULT_ENDED)
             kind, _ = key
             self.emit_hardware(KIND_TRAITS[kind].event_kind, message)
@@ -219,8 +220,14 @@ class ConditionMonitor:
         rack_peers = [
             peer for peer in self.peers.others() if local_node and peer.rack == local_node.rack
         ]
+        drained = gpu_drain_reasons(self.peers)
+        names = gpu_names(self.work.snapshot) if drained and self.work.snapshot else {}
         return NodeConditions(
             drain_reason=why_closed(self.peers),
+            drained_gpus={
+                uuid: f"GPU {names.get(uuid, uuid)} is being drained: {reason}"
+                for uuid, reason in drained.items()
+            },
             failing=messages[Cause.FAULT],
             hot=messages[Cause.HEAT],
             short_since_seconds=self._short_since,

@@ -405,17 +405,36 @@ class Operator:
         )
 
     @translated()
-    def plan_drain(self, node: str, *, reason: str = "") -> "DrainPlan":
-        """Plan to migrate all jobs off a node and keep new ones away. No job is killed."""
-        from esnode.sdk.jobs.drains import plan_drain
+    def plan_drain(
+        self, node: str, *, reason: str = "", gpu: int | str | None = None
+    ) -> "DrainPlan":
+        """Plan to migrate all jobs off a node and keep new ones away. No job is killed.
 
+        Args:
+            gpu: an index or a UUID, to drain only that GPU. The node must answer. If Slurm or
+                Kubernetes still uses the GPU, the plan has a warning, and a wait for the drain
+                raises `TimedOut`.
+        """
+        from esnode.sdk.jobs.drains import plan_drain
+        from esnode.sdk.jobs.gpu_drains import plan_gpu_drain
+
+        if gpu is not None:
+            return plan_gpu_drain(self._session, node, gpu, reason)
         return plan_drain(self._session, node, reason)
 
     @translated()
-    def plan_undrain(self, node: str) -> "Plan":
-        """Plan to let a drained node run jobs again."""
-        from esnode.sdk.jobs.drains import plan_undrain
+    def plan_undrain(self, node: str, *, gpu: int | str | None = None) -> "Plan":
+        """Plan to let a drained node run jobs again.
 
+        Args:
+            gpu: an index or a UUID, to end that GPU's drain instead. The plan's warnings name the
+                faults that the GPU still has.
+        """
+        from esnode.sdk.jobs.drains import plan_undrain
+        from esnode.sdk.jobs.gpu_drains import plan_gpu_undrain
+
+        if gpu is not None:
+            return plan_gpu_undrain(self._session, node, gpu)
         return plan_undrain(self._session, node)
 
     @translated()

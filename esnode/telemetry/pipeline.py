@@ -11,6 +11,7 @@ into one snapshot.
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
+from esnode.model.readings.ignoring.drained_gpus import drained_faults
 from esnode.model.readings.ignoring.entries import IgnoredConditions
 from esnode.model.readings.power import IpmiReading
 from esnode.model.readings.sample import Reading, SourceStatus
@@ -92,9 +93,14 @@ class TelemetryPipeline:
         self._flags: dict[tuple[str, str], DegradationFlag] = {}
         self._persistence: dict[str, bool] = {}
 
-    def tick(self, reading: Reading, *, now: float) -> PipelineResult:
-        """Process one reading. `now` is monotonic time."""
-        snapshot = self._derive(reading, now=now)
+    def tick(
+        self, reading: Reading, *, now: float, out_of_service: frozenset[str] = frozenset()
+    ) -> PipelineResult:
+        """Process one reading. `now` is monotonic time.
+
+        `out_of_service` has the UUIDs of the drained GPUs that nothing holds.
+        """
+        snapshot = self._derive(reading, out_of_service, now=now)
         return PipelineResult(
             snapshot=snapshot,
             changes=(
@@ -104,7 +110,7 @@ class TelemetryPipeline:
             ),
         )
 
-    def _derive(self, reading: Reading, *, now: float) -> Snapshot:
+    def _derive(self, reading: Reading, out_of_service: frozenset[str], *, now: float) -> Snapshot:
         self._sequence += 1
         settings = self.settings
         cpu, cpu_usage = self._host.derive_cpu(reading, now=now)
@@ -131,6 +137,7 @@ class TelemetryPipeline:
         ignored = IgnoredConditions(
             entries=settings.ignore_conditions,
             gpu_indices=tuple((gpu.uuid, gpu.index) for gpu in gpus if gpu.index is not None),
+            drained_faults=drained_faults(out_of_service, gpus, faults),
         )
         health = diagnose(rates, gpus, settings.thresholds, faults, ignored=ignored)
         return Snapshot(
@@ -242,7 +249,7 @@ class TelemetryPipeline:
 
 
 def _without_ignored(health: HealthState, ignored: IgnoredConditions) -> HealthState:
-    overruled = tuple(flag for flag in health.flags if ignored.covers(flag.kind, flag.subject))
+    overruled = tuple(flag for flag in health.flags if ignored.is_notice(flag.kind, flag.subject))
     flags = tuple(flag for flag in health.flags if flag not in overruled)
     score = len({flag.kind for flag in flags})
     return HealthState(flags=flags, score=score, ignored_flags=overruled)

@@ -39,6 +39,7 @@ from esnode.federation.gate_reports import GateReporter
 from esnode.federation.rate_records import ClusterRates
 from esnode.federation.service import ClusterService
 from esnode.insights.accounting import collector
+from esnode.jobs.cluster.evacuation.gpu_drains import GpuDrains
 from esnode.jobs.inventory.workloads import OWN
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
@@ -149,6 +150,9 @@ class Components:
             emit_hardware=self._emit,
         )
         self.lasting_conditions = LastingConditions(self.power, boottime_seconds)
+        self.gpu_drains = GpuDrains(
+            work=self.work, peers=self.condition_monitor.peers, scheduler=config.scheduler
+        )
         self.migration = make_migration_service(
             config,
             self.work,

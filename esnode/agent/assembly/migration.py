@@ -24,6 +24,7 @@ from esnode.jobs.cluster.evacuation import drain_plan, power_gain
 from esnode.jobs.cluster.evacuation.blocked import BLOCKED_JOBS, BlockedJobs
 from esnode.jobs.cluster.evacuation.claims import GpuClaims
 from esnode.jobs.cluster.evacuation.evacuation import Evacuator
+from esnode.jobs.cluster.evacuation.gpu_drains import gpu_drain_reasons
 from esnode.jobs.cluster.evacuation.handover import QueueHandover
 from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
 from esnode.jobs.cluster.evacuation.room import ROOM, RoomRequests
@@ -268,6 +269,9 @@ def make_migration_service(
         drain_plan.DRAIN_PLAN,
         lambda peer, request: drain_plan.answer_peer(scheduler, migration.plan_scheduler_drain),
     )
+    cluster.serve(
+        drain_plan.GPU_DRAIN_PLAN, lambda peer, uuid: drain_plan.answer_for_gpu(evacuator, uuid)
+    )
     return migration
 
 
@@ -297,7 +301,9 @@ def _backups(
 
 def excluded_gpus(monitor: ConditionMonitor) -> dict[str, str]:
     """Return the GPUs that get no new jobs, with the reason."""
-    return {**monitor.heat.excluded_gpus(), **monitor.unusable_gpus()}
+    reasons = gpu_drain_reasons(monitor.peers)
+    drained = {uuid: f"drained ({reason})" for uuid, reason in reasons.items()}
+    return {**monitor.heat.excluded_gpus(), **monitor.unusable_gpus(), **drained}
 
 
 def build_inbound(

@@ -63,11 +63,11 @@ def node_conditions(
         )
         if user is None or not is_gpu_unread:
             yield condition
-    yield from gpu_conditions(
-        snapshot,
-        components.thermal_monitor.decisions,
-        components.work.deps.cluster.excluded_gpus(),
-    )
+    excluded = dict(components.work.deps.cluster.excluded_gpus())
+    for drain in components.gpu_drains.conditions():
+        excluded.pop(drain.subject, None)  # the drain's notice says why the GPU is closed
+        yield drain
+    yield from gpu_conditions(snapshot, components.thermal_monitor.decisions, excluded)
     is_budget_observed = (
         components.current_config().power_control == "observe"
         and components.cluster.rack_power.budget_watts is not None

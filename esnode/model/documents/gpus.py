@@ -39,9 +39,13 @@ class GpuRow(TypedDict):
     shared_left_bytes: NotRequired[int | None]
     """For such a GPU, the most memory that one more job may declare."""
     is_ignored: NotRequired[bool]
-    """Set if the GPU is down, and its node's `ignore_conditions` accepts that."""
+    """Set if the GPU is down or faulty, and `ignore_conditions` or its drain accepts that."""
     ignored_conditions: NotRequired[list[str]]
-    """The kinds of the GPU's present conditions that `ignore_conditions` covers."""
+    """The kinds of the GPU's present conditions that `ignore_conditions` or its drain covers."""
+    drain: NotRequired[str]
+    """Set if an operator has drained the GPU: ``draining`` while work holds the GPU or Slurm or
+    Kubernetes can use it, and otherwise ``drained``."""
+    drain_reason: NotRequired[str]
 
 
 class ClusterGpus(TypedDict):

@@ -230,6 +230,10 @@ class NodeDrainPreview(TypedDict):
 
     id: str
     name: str
+    gpu_uuid: NotRequired[str]
+    """Set if the preview is for one GPU of the node."""
+    gpu_name: NotRequired[str]
+    """``GPU 2``, or the UUID if the node does not list the GPU."""
     verdict: str
     jobs: list[DrainStepRow] | None
     error: str

@@ -56,6 +56,9 @@ RECOVERY_PLAN = Route(
 DRAIN_PLAN = Route(
     "GET /v1/cluster/drain-plan/{node}", "esnode.drain_plan/1", NodeDrainPlan, Role.JOB_USER
 )
+GPU_DRAIN_PLAN = Route(
+    "GET /v1/cluster/drain-plan/{node}/{gpu}", "esnode.drain_plan/1", NodeDrainPlan, Role.JOB_USER
+)
 SCHEDULER = public_read(
     "/v1/scheduler", "esnode.scheduler/1", SchedulerStatus, peer_query=NO_QUERY, is_forwarded=True
 )

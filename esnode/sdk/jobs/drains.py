@@ -2,11 +2,14 @@
 
 import re
 import time
+from collections.abc import Container
 from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
 
 from cluster.identity.operator_records import OpaqueCommand
-from cluster.migration.commands import TEXT_CHARACTERS_MAX, Drain, encode_workload_command
+from cluster.migration.commands import TEXT_CHARACTERS_MAX, Drain, GpuDrain, encode_workload_command
+from cluster.status.conditions import GPU_DRAIN_KINDS
 from esnode.base.clock import monotonic_seconds
 from esnode.base.inputs.placeholders import only_name
 from esnode.base.inputs.ranges import range_list
@@ -51,38 +54,50 @@ class DrainPlan(RecordPlan):
     others: tuple["DrainPlan", ...] = ()
     """Drains that are signed before any wait, so that no job moves to a node that drains next."""
 
+    @property
+    def subject(self) -> str:
+        """What is drained, as messages name it."""
+        return self.node["name"]
+
+    def _wait_until_empty(self, run: Run, deadline: float) -> bool:
+        return _follow(run, self.node, deadline)
+
+    def _timeout_error(self, busy: list[str]) -> str:
+        name = range_list(busy)
+        return f"{name} is not empty yet; run `esnode migrations` on that node for progress"
+
     def _execute(self, run: Run) -> bool:
         super()._execute(run)
         for other in self.others:
-            run.append(f"drain {other.node['id']}", other.statement)
+            run.append(f"drain {other.node['id']} {other.subject}", other.statement)
         if not run.timeout_seconds:
             return False
         deadline = monotonic_seconds() + run.timeout_seconds
         busy = []
-        for node in (plan.node for plan in (self, *self.others)):
-            if not _follow(run, node, deadline):
-                busy.append(node["name"])
-            _report_lost_progress(
-                run.session, run.session.endpoint_for(via=self.via, to=node["id"])
-            )
-        if name := range_list(busy):
-            raise TimedOut(
-                f"{name} is not empty yet; run `esnode migrations` on that node for progress"
-            )
+        for node_id, plans in groupby((self, *self.others), key=lambda plan: plan.node["id"]):
+            busy += [plan.subject for plan in plans if not plan._wait_until_empty(run, deadline)]
+            _report_lost_progress(run.session, run.session.endpoint_for(via=self.via, to=node_id))
+        if busy:
+            raise TimedOut(self._timeout_error(busy))
         return True
 
 
-def plan_drain(session: Session, node: str, reason: str) -> DrainPlan:
-    """Plan the drain of a node."""
+def check_reason(reason: str) -> None:
+    """Raise `InvalidRequest` if the operator log cannot hold a drain's reason."""
     if len(reason) > TEXT_CHARACTERS_MAX or not reason.isprintable():
         raise InvalidRequest(
             f"--reason must be one line of at most {TEXT_CHARACTERS_MAX} characters"
         )
+
+
+def plan_drain(session: Session, node: str, reason: str) -> DrainPlan:
+    """Plan the drain of a node."""
+    check_reason(reason)
     cluster = session.status()
     row = find_node(cluster, node)
     return DrainPlan(
         steps=(f"migrate all jobs off {row['name']}, and keep new jobs away",),
-        statement=_statement(row, is_on=True, reason=reason),
+        statement=drain_statement(Drain(node_id=node_id_of(row), is_on=True, reason=reason)),
         node=row,
         via=cluster["asked"]["id"],
     )
@@ -93,14 +108,19 @@ def plan_undrain(session: Session, node: str) -> RecordPlan:
     row = find_node(session.status(), node)
     return RecordPlan(
         steps=(f"allow {row['name']} to run jobs",),
-        statement=_statement(row, is_on=False, reason=""),
+        warnings=tuple(
+            f"{drain['message']}. That drain stays until `esnode cluster undrain {row['name']} "
+            f"--gpu {drain['subject']}`"
+            for drain in row.get("conditions") or ()
+            if drain["kind"] in GPU_DRAIN_KINDS
+        ),
+        statement=drain_statement(Drain(node_id=node_id_of(row), is_on=False)),
     )
 
 
-def _statement(node: MemberStatus, *, is_on: bool, reason: str) -> OpaqueCommand:
-    kind, body = encode_workload_command(
-        Drain(node_id=node_id_of(node), is_on=is_on, reason=reason)
-    )
+def drain_statement(command: Drain | GpuDrain) -> OpaqueCommand:
+    """Return the statement that an operator signs to start or end a drain."""
+    kind, body = encode_workload_command(command)
     return OpaqueCommand(kind=kind, body=body)
 
 
@@ -173,7 +193,7 @@ def _report_drained(session: Session, name: str, jobs: list[JobSummary] | None) 
 def fetch_node_jobs(endpoint: AgentEndpoint, node: MemberStatus) -> list[JobSummary] | None:
     """Return every job that a node has a record of; None if the request fails."""
     try:
-        document = fetch(endpoint, NODE_JOBS, node_id=_remote_id(node))
+        document = fetch(endpoint, NODE_JOBS, node_id=remote_id(node))
     except AgentRefused, AgentUnreachable:
         return None
     return document["jobs"]
@@ -279,7 +299,7 @@ def file_lines(node_name: str, jobs: list[JobWithFiles] | None) -> list[str]:
     ]
 
 
-def _remote_id(node: MemberStatus) -> str | None:
+def remote_id(node: MemberStatus) -> str | None:
     """Return the ID by which a node is read through the agent; None for the agent's own node."""
     return None if node.get("is_asked") else node["id"]
 
@@ -287,17 +307,31 @@ def _remote_id(node: MemberStatus) -> str | None:
 def _report_obstacles(session: Session, node: MemberStatus, reported: dict[str, str]) -> None:
     """Report what keeps work on a node, unless `reported` shows that it was said already."""
     report = partial(session.report, "status")
-    for job, label, reason in _blocked_jobs(session.endpoint, node):
+    report_blocked_jobs(session, node, reported)
+    for text in _scheduler_obstacles(session.endpoint, node):
+        if (words := _FIGURES.sub("", text)) not in reported:
+            report(f"  {text}")
+        reported[words] = text
+
+
+def report_blocked_jobs(
+    session: Session,
+    node: MemberStatus,
+    reported: dict[str, str],
+    only: Container[str] | None = None,
+) -> None:
+    """Report why jobs cannot leave: those with an ID in `only`, or else all of the node's."""
+    report = partial(session.report, "status")
+    for job_id, label, reason in _blocked_jobs(session.endpoint, node):
+        if only is not None and job_id not in only:
+            continue
+        job = job_id[-8:]
         words = _FIGURES.sub("", reason)  # ignore changes in countdowns
         if reported.get(job) != words:
             report(f"  {label} ({job}) is still there: {reason}")
         if job not in reported:
             report(f"    Wait for the job to move or end, or stop it with `esnode job stop {job}`.")
         reported[job] = words
-    for text in _scheduler_obstacles(session.endpoint, node):
-        if (words := _FIGURES.sub("", text)) not in reported:
-            report(f"  {text}")
-        reported[words] = text
 
 
 def _report_lost_progress(session: Session, endpoint: AgentEndpoint) -> None:
@@ -335,7 +369,7 @@ def _unmovable_work(endpoint: AgentEndpoint, node: MemberStatus) -> list[DrainSt
 def _scheduler_obstacles(endpoint: AgentEndpoint, node: MemberStatus) -> list[str]:
     """Return the node's progress in Slurm or Kubernetes; empty if the request fails."""
     try:
-        status = fetch(endpoint, SCHEDULER, node_id=_remote_id(node))
+        status = fetch(endpoint, SCHEDULER, node_id=remote_id(node))
     except AgentRefused, AgentUnreachable:
         return []
     moving = [
@@ -347,9 +381,9 @@ def _scheduler_obstacles(endpoint: AgentEndpoint, node: MemberStatus) -> list[st
 
 
 def _blocked_jobs(endpoint: AgentEndpoint, node: MemberStatus) -> list[tuple[str, str, str]]:
-    """Return (short ID, name, reason) of the jobs that cannot leave; empty if the request fails."""
+    """Return (ID, name, reason) of the jobs that cannot leave; empty if the request fails."""
     try:
         document = fetch(endpoint, JOBS_THAT_STAY, node["id"])
     except AgentRefused, AgentUnreachable:
         return []
-    return [(job["job"][-8:], job["name"], job["reason"]) for job in document["jobs"]]
+    return [(job["job"], job["name"], job["reason"]) for job in document["jobs"]]

@@ -31,9 +31,14 @@ def state_word(gpu: GpuRow) -> str:
 
 
 def ignored_text(gpu: GpuRow) -> str:
-    """Name the faults of a GPU that `ignore_conditions` covers; empty if it has none."""
+    """Name the faults of a GPU that are only notices; empty if it has none."""
     kinds = gpu.get("ignored_conditions")
     return f"ignored: {', '.join(kinds)}" if kinds else ""
+
+
+def drain_text(gpu: GpuRow) -> str:
+    """Say that an operator has drained a GPU, and why; empty for any other GPU."""
+    return f"{gpu['drain']}: {gpu.get('drain_reason')}" if "drain" in gpu else ""
 
 
 def hot_gpus(node: MemberStatus | None, gpus: Iterable[GpuRow] = ()) -> set[str]:

@@ -7,7 +7,7 @@ from esnode.base.text import room_size, short_duration
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text.cluster_text import Units, cell_text
-from esnode.views.text.free_gpus import ignored_text, state_word
+from esnode.views.text.free_gpus import drain_text, ignored_text, state_word
 from esnode.views.text.tables import fields
 from esnode.views.text.tables.columns import ALWAYS, Column
 
@@ -28,9 +28,9 @@ def sharing_text(gpu: GpuRow) -> str:
 
 
 def _jobs_text(gpu: GpuRow) -> str | None:
-    """Ignored faults and the room come first, because a long list of jobs is cut."""
+    """A drain, ignored faults and the room come first, because a long list of jobs is cut."""
     jobs = ": ".join(filter(None, (sharing_text(gpu), ", ".join(gpu["jobs"]))))
-    return "; ".join(filter(None, (ignored_text(gpu), jobs))) or None
+    return "; ".join(filter(None, (drain_text(gpu), ignored_text(gpu), jobs))) or None
 
 
 _STATE: Column[GpuRow] = fields.text("STATE", "state", keeps=5)

@@ -16,7 +16,7 @@ from esnode.model.domain_draw import used_ratio
 from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, GpuUse
 from esnode.model.routes.jobs import CLUSTER_GPUS
 from esnode.views.text.cluster_text import find, long_watts
-from esnode.views.text.free_gpus import hot_gpus, ignored_text, state_word
+from esnode.views.text.free_gpus import drain_text, hot_gpus, ignored_text, state_word
 from esnode.views.text.tables.columns import Row
 from esnode.views.web.address import link
 from esnode.views.web.scene import Scene
@@ -153,6 +153,8 @@ def _gpu_cell(gpu: GpuRow, measure: str, scale_watts: float, is_hot: bool) -> Ce
         *gpu.get("users", ()),
     ]
     mark = _MARKS.get(state_word(gpu), "")
+    if drain := drain_text(gpu):
+        facts.append(drain)
     if ignored := ignored_text(gpu):
         mark = "fault"
         facts.append(ignored)

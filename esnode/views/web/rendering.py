@@ -22,7 +22,13 @@ from esnode.model.documents.cluster import ClusterSummary
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.domain_draw import used_ratio
 from esnode.views.text.cluster_text import long_watts, partial_count, quantity
-from esnode.views.text.free_gpus import counts_text, health_text, ignored_text, state_word
+from esnode.views.text.free_gpus import (
+    counts_text,
+    drain_text,
+    health_text,
+    ignored_text,
+    state_word,
+)
 from esnode.views.text.jobs.queue import start_unix_seconds
 from esnode.views.text.jobs.table import has_ended, is_waiting, job_state, job_title
 from esnode.views.text.power import verdict
@@ -106,6 +112,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         job_state_text=job_text.state_text,
         run_time=job_text.run_time_text,
         gpu_state=state_word,
+        gpu_drain=drain_text,
         ignored_faults=ignored_text,
         gpu_health=health_text,
         gpu_counts=counts_text,

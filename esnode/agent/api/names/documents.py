@@ -71,7 +71,7 @@ NAMING_KEYS = {
     "FoundJobs": "warning",
     "FreezeStatus": "operator reason",
     "GpuEvent": "process text",
-    "GpuRow": "jobs job_ids users why_not_free",
+    "GpuRow": "jobs job_ids users why_not_free drain_reason",
     "LimitDocument": "operator reason",
     "NodeJobList": "trouble",
     "PolicyRuleState": "detail",

@@ -25,7 +25,7 @@ from esnode.agent.api.web import HIDES_NAMES, App, Request, Response, error_resp
 from esnode.base.inputs.names import fold_name
 from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import refusal_code
-from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move, plan_drain
+from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move, plan_drain, plan_gpu_drain
 from esnode.jobs.cluster.queries.document import (
     describe_blocked,
     describe_cluster_jobs,
@@ -72,6 +72,7 @@ from esnode.model.routes.jobs import (
 )
 from esnode.model.routes.migration import (
     DRAIN_PLAN,
+    GPU_DRAIN_PLAN,
     JOB_TRACE,
     JOB_WHEREABOUTS,
     JOBS_THAT_STAY,
@@ -234,11 +235,14 @@ def add_migration_controls(
         rows = [StayingJobRow(job=row.job, name=row.name, reason=row.reason) for row in blocked]
         return StayingJobList(schema=JOBS_THAT_STAY.schema, node=node.hex(), jobs=rows)
 
-    @app.serve(DRAIN_PLAN)
     async def drain_plan(request: Request) -> NodeDrainPlan | Response:
         node = _node_of(request.path_params["node"])
         try:
-            plan = await plan_drain(job_service.scheduler, node, job_service.plan_scheduler_drain)
+            plan = await (
+                plan_gpu_drain(job_service.evacuator, node, uuid)
+                if (uuid := request.path_params.get("gpu"))
+                else plan_drain(job_service.scheduler, node, job_service.plan_scheduler_drain)
+            )
             steps = [
                 DrainStepRow(
                     job=step.job,
@@ -252,6 +256,9 @@ def add_migration_controls(
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
         return NodeDrainPlan(schema=DRAIN_PLAN.schema, node=node.hex(), jobs=steps)
+
+    app.serve(DRAIN_PLAN)(drain_plan)
+    app.serve(GPU_DRAIN_PLAN)(drain_plan)
 
     @app.serve(RECOVERY_PLAN)
     async def recovery_plan(request: Request) -> JobRecoveryPlan | Response:

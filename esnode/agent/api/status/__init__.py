@@ -80,6 +80,7 @@ def describe(
     }
     if snapshot.ignored.entries:
         document["ignore_conditions"] = list(snapshot.ignored.entries)
+    if snapshot.ignored.entries or snapshot.ignored.drained_faults:
         for row, status in zip(document["sources"], snapshot.sources, strict=True):
             row["is_ignored"] = snapshot.ignored.covers_source(status)
     return document

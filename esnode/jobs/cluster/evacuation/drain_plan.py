@@ -5,6 +5,7 @@ reserved or stopped, so a real drain can still be refused by a destination.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from cluster.base.errors import PeerFault
@@ -14,8 +15,10 @@ from cluster.base.structs import dataclass, replace
 from cluster.migration.messages import REASON
 from esnode.base.inputs.errors import shortened_list
 from esnode.federation.calls import Call
-from esnode.federation.codecs import EMPTY_ROW, as_row
+from esnode.federation.codecs import EMPTY_ROW, as_row, as_text
 from esnode.federation.peers import PeerRequestFailed
+from esnode.jobs.cluster.evacuation.evacuation import Evacuator
+from esnode.jobs.cluster.evacuation.evictions import EvictionRefused
 from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
 from esnode.jobs.cluster.queue.node_selection import could_run_on, rank
 from esnode.jobs.inventory.holders import describe_holders
@@ -24,7 +27,7 @@ from esnode.jobs.migration.replicas import may_overlap, original_of
 from esnode.jobs.model.job import Job
 from esnode.jobs.placement.rules.filters import apply_allocation, fit
 from esnode.jobs.placement.rules.machine import NodeCapacity
-from esnode.model.job_states import OWNED_PHASES, Phase
+from esnode.model.job_states import LIVE_PHASES, OWNED_PHASES, Phase
 from esnode.model.readings.snapshot import Snapshot
 
 if TYPE_CHECKING:
@@ -52,6 +55,8 @@ class _Reply(NamedTuple):
 
 
 DRAIN_PLAN = Call("drain-plan", EMPTY_ROW, as_row(Row(_Reply, (1,))))
+GPU_DRAIN_PLAN = Call("gpu-drain-plan/1", as_text(), DRAIN_PLAN.reply)
+"""The request is the GPU's UUID."""
 
 # In the functions below, `scheduled` plans the work of an external scheduler, if there is one.
 SchedulerPlan = Callable[[], Awaitable[tuple[list[DrainStep], set[str]]]]
@@ -75,6 +80,43 @@ async def plan_drain(
         raise PeerRequestFailed(str(error)) from None
 
 
+async def plan_gpu_drain(evacuator: Evacuator, node: NodeId, uuid: str) -> Sequence[DrainStep]:
+    """The drain plan of one GPU of any node. Raises as `plan_drain`."""
+    peers = evacuator.scheduler.peers
+    local_node = peers.own()
+    try:
+        if local_node is not None and local_node.node_id == node:
+            return (await answer_for_gpu(evacuator, uuid)).steps
+        return (await GPU_DRAIN_PLAN.ask(peers, node, uuid)).steps
+    except PeerFault as error:
+        raise PeerRequestFailed(str(error)) from None
+
+
+async def answer_for_gpu(evacuator: Evacuator, uuid: str) -> _Reply:
+    """Return what a drain of one local GPU would do to each workload on it."""
+    scheduler = evacuator.scheduler
+    work = scheduler.work
+    snapshot = _require_snapshot(work)
+    # A drain of one GPU moves no Slurm job and no pod, so those count as other holders.
+    used = {gpu for workload in work.inventory.workloads(snapshot) for gpu in workload.gpus}
+    steps = _plan_external(work, snapshot, planned_gpus=used - {uuid})
+    filled: dict[str, NodeCapacity] = {}
+    avoided = {uuid}
+    for job in work.job_table.held(*LIVE_PHASES):
+        if uuid not in job.gpus:
+            continue
+        step = await _plan_job(scheduler, job, filled)
+        if not step.destination and evacuator.restarts and evacuator.may_restart_for_drain(job):
+            with suppress(EvictionRefused):
+                gpus = evacuator.restarts.choose_gpus(job, avoided)
+                if not job.shares_gpu:
+                    avoided.update(gpu.uuid for gpu in gpus)
+                target = f"GPU {', '.join(str(gpu.index) for gpu in gpus)} of the same node"
+                step = replace(step, destination=target, detail=effect_of_move(work, job))
+        steps.append(step)
+    return _Reply(steps)
+
+
 async def answer_peer(scheduler: ClusterScheduler, scheduled: SchedulerPlan | None) -> _Reply:
     """Return this node's drain plan for a peer."""
     return _Reply(await plan_local(scheduler, scheduled))
@@ -85,9 +127,7 @@ async def plan_local(
 ) -> list[DrainStep]:
     """Return what a drain would do to each workload of this node."""
     job_table = scheduler.work.job_table
-    snapshot = scheduler.work.snapshot
-    if snapshot is None or scheduler.work.error:
-        raise PeerFault(scheduler.work.error or "the agent is still starting")
+    snapshot = _require_snapshot(scheduler.work)
     steps, planned_gpus = await scheduled() if scheduled else ([], set())
     steps += _plan_external(scheduler.work, snapshot, planned_gpus)
     jobs = [
@@ -102,6 +142,12 @@ async def plan_local(
         detail = f"not checked; a dry run covers {JOBS_MAX} jobs per node"
         steps.append(DrainStep(name=f"{len(jobs) - JOBS_MAX} more jobs", detail=detail))
     return steps
+
+
+def _require_snapshot(work: WorkloadManager) -> Snapshot:
+    if work.snapshot is None or work.error:
+        raise PeerFault(work.error or "the agent is still starting")
+    return work.snapshot
 
 
 def _plan_external(

@@ -21,6 +21,7 @@ from cluster.base.structs import replace
 from cluster.migration.causes import Cause
 from cluster.migration.effects import MigrationStep
 from cluster.migration.policy import (
+    DAY_MAX,
     HOUR_SECONDS,
     BlockedMigration,
     EvictionRequest,
@@ -97,8 +98,8 @@ class Evacuator:
 
     `run` turns the node's conditions into proposals, and passes them to `evictions`, which applies
     the node-wide limits. For each proposal that may proceed, `evictions` calls back `start`. That
-    migrates the job to the best peer or, after heat or a fault, restarts it on other local GPUs.
-    `load`, `candidate`, `retry_seconds` and `start` implement `MigrationBackend`.
+    migrates the job to the best peer or, if only its GPU is the cause, restarts it on other local
+    GPUs. `load`, `candidate`, `retry_seconds` and `start` implement `MigrationBackend`.
     """
 
     work: WorkloadManager
@@ -210,7 +211,7 @@ class Evacuator:
 
     def _bad_gpus(self) -> set[str]:
         conditions = self.condition()
-        return {*conditions.hot, *conditions.failing}
+        return {*conditions.hot, *conditions.failing, *conditions.drained_gpus}
 
     async def _persist_history(self, file: StateFile[list[float]]) -> None:
         logged_error = ""
@@ -281,12 +282,27 @@ class Evacuator:
         return held[0].reason if held else ""
 
     def _may_restart(self, job: Job, cause: Cause) -> bool:
+        if cause is Cause.DRAIN and not self.condition().drain_reason:  # only its GPU is drained
+            return self.may_restart_for_drain(job)
+        return cause in (Cause.HEAT, Cause.FAULT) and self._is_restartable(job)
+
+    def may_restart_for_drain(self, job: Job) -> bool:
+        """Whether a job may leave a drained GPU for other GPUs of this node."""
+        return self._is_restartable(job) and not self._why_no_more_restarts(job)
+
+    def _is_restartable(self, job: Job) -> bool:
         return (
-            cause in (Cause.HEAT, Cause.FAULT)
-            and job.id not in self.outbound.migrations
+            job.id not in self.outbound.migrations
             and self.restarts is not None
             and self.restarts.may_restart(job)
         )
+
+    def _why_no_more_restarts(self, job: Job) -> str:
+        """A drain has no rate limit, so nothing else would end the retries of a failing save."""
+        count = len(self.restarts.restart_times(job.id)) if self.restarts else 0
+        if count < DAY_MAX:
+            return ""
+        return f"a restart on this node was tried {count} times within a day, which is the limit"
 
     def _why_no_migration(self, job: Job) -> str:
         if job.phase is Phase.RUNNING and (reason := why_immovable(job)):
@@ -306,9 +322,11 @@ class Evacuator:
         try:
             destination, effect = await self._destination(job, cause)
         except EvictionRefused as refused:
-            if not self._may_restart(job, cause):
-                raise
-            return await self._restart(job, proposal, str(refused))
+            if self._may_restart(job, cause):
+                return await self._restart(job, proposal, str(refused))
+            if reason := self._why_no_more_restarts(job):
+                raise EvictionRefused(f"{reason}; {refused}") from None
+            raise
         if effect:
             proposal = replace(proposal, evidence=f"{proposal.evidence}; {effect}")
         permit = JobActionPermit()

@@ -1,4 +1,4 @@
-"""Restarts a job on other GPUs of its own node, when its GPU is hot or failing.
+"""Restarts a job on other GPUs of its own node, when its GPU is hot, failing or drained.
 
 `evacuation` turns to this if no other node can take the job. The rule for which jobs may move, the
 rate limits and the guardrails are those of a migration. Ownership does not change.
@@ -51,7 +51,8 @@ class LocalRestarts:
 
     def restart_times(self, job_id: JobId) -> list[float]:
         """Return the Unix times of the job's recent restarts, including failed ones."""
-        return [at for restarted, at in self._history if restarted == job_id]
+        since = self._workloads.unix_now() - DAY_SECONDS
+        return [at for restarted, at in self._history if restarted == job_id and at > since]
 
     def may_restart(self, job: Job) -> bool:
         """Whether the job may move. A replicated server may not: it must serve without a gap."""

@@ -16,7 +16,7 @@ from cluster.status.conditions import Condition
 from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.codecs import NOTHING, as_json
-from esnode.jobs.cluster.queries.gpu_faults import ignored_kinds
+from esnode.jobs.cluster.queries.gpu_faults import drain_of, ignored_kinds
 from esnode.jobs.cluster.queries.listing import CACHE_SECONDS, JobLister
 from esnode.jobs.inventory.capping import is_power_capped
 from esnode.jobs.inventory.holders import owner_of, users_of
@@ -30,7 +30,7 @@ from esnode.model.readings.sample import UNREAD_STATES
 from esnode.model.readings.snapshot import GpuState, Snapshot
 from esnode.model.readings.thermal_severity import thermal_level
 from esnode.model.routes.jobs import CLUSTER_GPUS
-from esnode.telemetry.gpu_problems import faulty_gpus
+from esnode.telemetry.gpu_problems import faulty_gpus, gpu_problems
 
 GPU_LIST = Call("gpu-list/1", NOTHING, as_json(list[GpuRow]))
 _UNREAD = "its GPU driver does not work or is still starting; run `esnode diagnostics` on that node"
@@ -117,10 +117,14 @@ class GpuLister:
         rows += [_row(node_name, unidentified, []) for _ in range(unidentified_count(snapshot))]
         if not rows and _is_driver_unread(snapshot):
             rows.append(unread)
+        alarming = _gpus_with_alarms(snapshot)
         for row in rows:
-            if row["uuid"] in faulty and row["state"] != GpuUse.DOWN:
+            uuid = row["uuid"]
+            if uuid in faulty and row["state"] != GpuUse.DOWN:
                 row["state"] = GpuUse.FAULTY.value
-            elif row["state"] == GpuUse.DOWN and _is_failure_ignored(row["uuid"], faulty, snapshot):
+                if uuid not in alarming:
+                    row["is_ignored"] = True
+            elif row["state"] == GpuUse.DOWN and _is_failure_ignored(uuid, alarming, snapshot):
                 row["is_ignored"] = True
         workloads = self._jobs.work.inventory.workloads(snapshot)
         availability = self._availability()
@@ -128,6 +132,9 @@ class GpuLister:
             self._add_holders(row, workloads)
             if row["uuid"] and (kinds := ignored_kinds(self._conditions(), row["uuid"])):
                 row["ignored_conditions"] = kinds
+            if drain := drain_of(self._conditions(), row["uuid"]):
+                row["drain"] = drain.kind.removeprefix("gpu_")
+                row["drain_reason"] = drain.cause
             if assessed := availability.get(row["uuid"]):
                 row["availability"] = assessed.state.value
                 row["why_not_free"] = printable(assessed.reason) or None
@@ -174,9 +181,19 @@ class GpuLister:
         return names
 
 
-def _is_failure_ignored(uuid: str, faulty: set[str], snapshot: Snapshot) -> bool:
-    """Whether `ignore_conditions` covers both a GPU's failed readings and its fault, if any."""
-    return uuid not in faulty and any(
+def _gpus_with_alarms(snapshot: Snapshot) -> set[str]:
+    """Return the faulty GPUs, except those whose drain makes all their faults notices."""
+    return {
+        uuid
+        for problem in gpu_problems(snapshot)
+        for uuid in problem.gpus
+        if problem.is_confirmed and not snapshot.ignored.is_notice(problem.condition.kind, uuid)
+    }
+
+
+def _is_failure_ignored(uuid: str, alarming: set[str], snapshot: Snapshot) -> bool:
+    """Whether a GPU's failed readings and its fault, if any, are both only notices."""
+    return uuid not in alarming and any(
         snapshot.ignored.covers_source(source)
         for source in snapshot.sources
         if (source.collector, source.target) == ("gpu", uuid)

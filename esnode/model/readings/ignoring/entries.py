@@ -14,6 +14,7 @@ from esnode.model.readings.sample import SourceStatus
 
 SOURCE_KINDS = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
 """The kind of condition for each bad state of a collector."""
+DRAINED_FAULT_PREFIX = "On a drained GPU: "
 GPU_INDEX = re.compile(r"(?:gpu[ :_-]?)?0*([0-9]{1,4})", re.IGNORECASE)
 """Matches ``3``, ``gpu3`` and ``GPU 3``."""
 
@@ -44,6 +45,9 @@ class IgnoredConditions:
     entries: tuple[str, ...] = ()
     gpu_indices: tuple[tuple[str, int], ...] = ()
     """(UUID, index) of each GPU, because an entry may name either."""
+    drained_faults: frozenset[tuple[str, str]] = frozenset()
+    """(kind, UUID) of the faults that are notices because their GPU is out of service. Unlike an
+    entry, a drain overrules no diagnosis: the GPU still counts as faulty."""
 
     def covers(self, kind: str, part: str = "") -> bool:
         """Whether the kind is ignored for this part. Without a part: for the whole node."""
@@ -55,27 +59,31 @@ class IgnoredConditions:
                 return True
         return False
 
+    def is_notice(self, kind: str, part: str = "") -> bool:
+        """Whether a condition raises no alarm, because of an entry or of its GPU's drain."""
+        return (kind, part) in self.drained_faults or self.covers(kind, part)
+
     def covers_source(self, source: SourceStatus) -> bool:
         """Whether a collector has failed or stalled, and that is ignored for it or its target."""
         kind = SOURCE_KINDS.get(source.state, "")
-        return self.covers(kind, source.collector) or self.covers(kind, source.target)
+        return self.covers(kind, source.collector) or self.is_notice(kind, source.target)
 
     def covers_lost_gpu(self, name: str) -> bool:
         """Whether a GPU that the driver cannot open is ignored. Its name is ``gpu:INDEX``."""
         uuids = (uuid for uuid, index in self.gpu_indices if name == f"gpu:{index}")
         parts = ("gpu", name, *uuids)
-        return any(self.covers(ConditionKind.FAILED_SOURCE, part) for part in parts)
+        return any(self.is_notice(ConditionKind.FAILED_SOURCE, part) for part in parts)
 
     def split_gpus(self, kind: str, uuids: Iterable[str]) -> dict[str, list[str]]:
         """Group GPUs by the subject of their condition, for a kind that spans several GPUs.
 
-        A GPU that has an entry of its own gets its own condition, which is then ignored. The other
-        GPUs share the condition with the empty subject.
+        A GPU that has an entry of its own, or is out of service, gets its own condition, which is
+        then a notice. The other GPUs share the condition with the empty subject.
         """
         groups: dict[str, list[str]] = {}
         for uuid in uuids:
-            has_own_entry = self.covers(kind, uuid) and not self.covers(kind)
-            groups.setdefault(uuid if has_own_entry else "", []).append(uuid)
+            is_apart = self.is_notice(kind, uuid) and not self.covers(kind)
+            groups.setdefault(uuid if is_apart else "", []).append(uuid)
         return groups
 
     def applied_to(self, condition: Condition) -> Condition:
@@ -88,6 +96,9 @@ class IgnoredConditions:
         entry = entry_of(condition.kind, condition.subject)
         if self.covers(condition.kind, condition.subject):
             message = f"Ignored ({entry}): {condition.text}"
+            return Condition.of(ConditionKind.CONDITION_IGNORED, message, entry)
+        if (condition.kind, condition.subject) in self.drained_faults:
+            message = DRAINED_FAULT_PREFIX + condition.text
             return Condition.of(ConditionKind.CONDITION_IGNORED, message, entry)
         if not can_ignore(condition.kind, condition.subject):
             return condition

@@ -11,6 +11,7 @@ from esnode.views.console.panels import Page
 from esnode.views.console.screens import charts, heat
 from esnode.views.console.screens.cluster import open_node
 from esnode.views.console.screens.common import cap_ignorers, few
+from esnode.views.console.screens.gpu import drain_keys
 from esnode.views.console.store import CLUSTER, CLUSTER_GPUS, Unavailable, View
 from esnode.views.console.table import Table
 from esnode.views.console.theme import GREEN, RED, level_of
@@ -20,6 +21,13 @@ from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
 _COLUMNS = [
     replace(column, keeps=6) if column.name == "STATE" else column for column in CLUSTER_GPU_COLUMNS
 ]
+
+
+def _locate(gpu: GpuRow) -> tuple[str, object, str]:
+    return gpu["node_name"], gpu["uuid"] if gpu["index"] is None else gpu["index"], gpu["uuid"]
+
+
+_DRAIN_KEYS = drain_keys(_locate)
 
 
 def page(view: View) -> Page:
@@ -59,6 +67,6 @@ def page(view: View) -> Page:
         identity="uuid",
         level=level,
         graphics={"■ DRAW □ CAP": draw},
-        keys=[RowKey("enter", "Open node", open_gpu)],
+        keys=[RowKey("enter", "Open node", open_gpu), *_DRAIN_KEYS],
     )
     return [[table], charts.rack_charts(view)]

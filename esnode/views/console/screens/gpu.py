@@ -1,13 +1,16 @@
 """The GPU & Power screen."""
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
+from cluster.status.conditions import GPU_DRAIN_KINDS
 from esnode.base.text import UNKNOWN, number, watts_text
 from esnode.model.documents.status import GpuStatus, NodeStatus
 from esnode.model.documents.status_rows import GpuProcessRow, ProcessOwnerRow
 from esnode.model.readings.gpu import ProcessOwner
 from esnode.views.console.graphics import Graphic, bar, gauge, sparkline
+from esnode.views.console.intents import RowKey, RunCommand
 from esnode.views.console.panels import Fact, Facts, Page
 from esnode.views.console.screens import charts, heat
 from esnode.views.console.screens.common import few, node_draw
@@ -20,9 +23,10 @@ from esnode.views.text.no_gpus import no_gpus_text
 from esnode.views.text.power.node_power import node_power_label
 from esnode.views.text.tables import fields
 from esnode.views.text.tables.columns import ALWAYS, Column
+from esnode.views.text.tables.rows import AnyRow
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from esnode.model.documents.jobs import AnyJob, NodeJobList
     from esnode.model.documents.migrations import SchedulerStatus
@@ -121,6 +125,37 @@ def _down_notes(status: NodeStatus) -> list[str]:
     ]
 
 
+def drain_keys[Row: AnyRow](
+    locate: Callable[[Row], tuple[str, object, str]],
+) -> tuple[RowKey[Row], RowKey[Row]]:
+    """The keys that drain and undrain a row's GPU. `locate` returns its node, index and UUID."""
+
+    def drain(row: Row) -> RunCommand:
+        node, index, uuid = locate(row)
+        effect = "Its esnode jobs move to other GPUs, and it gets no new ones. Undo with u."
+        arguments = ("cluster", "drain", "--wait=0s", f"--gpu={uuid}", node)
+        return RunCommand(f"Drain GPU {index} of {node}?", effect, arguments)
+
+    def undrain(row: Row) -> RunCommand:
+        node, index, uuid = locate(row)
+        effect = "The GPU accepts jobs again, unless it has a fault. Undo with d."
+        arguments = ("cluster", "undrain", f"--gpu={uuid}", node)
+        return RunCommand(f"Undrain GPU {index} of {node}?", effect, arguments)
+
+    return RowKey("d", "Drain GPU", drain, writes=True), RowKey(
+        "u", "Undrain GPU", undrain, writes=True
+    )
+
+
+def _locate(node: str, gpu: GpuStatus) -> tuple[str, object, str]:
+    return node, gpu["gpu"] or gpu["uuid"], gpu["uuid"]
+
+
+def _drain_notes(status: NodeStatus) -> list[str]:
+    conditions = status.get("conditions") or ()
+    return [condition["text"] for condition in conditions if condition["kind"] in GPU_DRAIN_KINDS]
+
+
 def gpu_table(view: View) -> Table[GpuStatus]:
     """One row for each GPU."""
     status = view.status
@@ -140,13 +175,17 @@ def gpu_table(view: View) -> Table[GpuStatus]:
             for column in columns
         ]
         caption = models.pop() + (f", driver {version}" if version else "")
+    keys: Sequence[RowKey[GpuStatus]] = ()
+    if cluster := status.get("cluster"):
+        keys = drain_keys(partial(_locate, cluster["node"]))
     return Table(
         "GPUs",
         columns,
         status["gpus"],
         caption=caption,
         empty=" ".join([no_gpus_text(status), *reasons[:1]]),
-        notes=few(_down_notes(status), "critical"),
+        notes=[*few(_down_notes(status), "critical"), *few(_drain_notes(status), "info")],
+        keys=keys,
         identity="uuid",
         level=gpu_level,
         graphics={"■ DRAW □ CAP": _draw_bar, "UTIL TREND": trend},

@@ -66,7 +66,8 @@ class TickedAgent:
         reading = replace(gpus_at(self.now, {0: gpu}), **{"gpu_details": details, **parts})
         if inventory is not None:
             reading = replace(reading, gpu=sample(inventory, self.now))
-        self.snapshot = node._pipeline.tick(reading, now=self.now).snapshot
+        unused = node._components.gpu_drains.out_of_service()
+        self.snapshot = node._pipeline.tick(reading, now=self.now, out_of_service=unused).snapshot
         for name, controller in node._controllers.items():
             if name in ("thermal", "conditions", "jobs", "scheduler"):
                 controller.observe(self.snapshot)

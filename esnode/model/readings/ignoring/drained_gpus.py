@@ -1,0 +1,37 @@
+"""Which faults of a GPU that is out of service are only notices.
+
+The operator has already acted on such a GPU, and its faults harm no job. Two faults still concern
+the whole node: heat, and a needed reboot. No condition that a guarantee depends on is listed here.
+"""
+
+from collections.abc import Iterable
+
+from cluster.status.conditions import ConditionKind
+from esnode.model.readings.events import GpuFault
+from esnode.model.readings.snapshot import GpuState
+
+_KINDS = (
+    ConditionKind.GPU_FAULT,
+    ConditionKind.GPU_ECC,
+    ConditionKind.GPU_THROTTLE,
+    ConditionKind.FABRIC_NOT_READY,
+    ConditionKind.POWER_BRAKE,
+    ConditionKind.HARDWARE_DEGRADED,
+    ConditionKind.FAILED_SOURCE,
+    ConditionKind.STALLED_SOURCE,
+)
+_THERMAL_REASONS = frozenset({"hw_thermal_slowdown", "sw_thermal_slowdown"})
+
+
+def drained_faults(
+    out_of_service: Iterable[str], gpus: Iterable[GpuState], faults: Iterable[GpuFault]
+) -> frozenset[tuple[str, str]]:
+    """Return (kind, UUID) of each condition that would be a notice."""
+    notices: set[tuple[str, str]] = {(kind, uuid) for uuid in out_of_service for kind in _KINDS}
+    if not notices:
+        return frozenset()
+    notices -= {(ConditionKind.GPU_FAULT, fault.gpu) for fault in faults if fault.is_lost}
+    for gpu in gpus:
+        if gpu.reading and _THERMAL_REASONS.intersection(gpu.reading.slowdown_reasons or ()):
+            notices.discard((ConditionKind.GPU_THROTTLE, gpu.uuid))
+    return frozenset(notices)
