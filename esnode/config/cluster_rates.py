@@ -5,6 +5,7 @@ key must gain no right over a node.
 """
 
 from collections.abc import Mapping
+from typing import Any, cast
 
 from cluster.base.structs import replace
 from esnode.base.inputs.errors import BadValue
@@ -24,9 +25,8 @@ SOURCE = "cluster"
 
 def parse_rate(key: str, text: str) -> float | str:
     """Parse the value of one of `RATE_KEYS`. Raises `BadValue`."""
-    value: float | str = KEYS[key].parse(text)
-    is_label = isinstance(value, str) and value.isprintable()
-    if key == CURRENCY and not (is_label and len(str(value)) <= CURRENCY_CHARACTERS_MAX):
+    value = cast("float | str", KEYS[key].parse(text))
+    if isinstance(value, str) and (len(value) > CURRENCY_CHARACTERS_MAX or not value.isprintable()):
         raise BadValue(f"must have at most {CURRENCY_CHARACTERS_MAX} printable characters")
     return value
 
@@ -58,7 +58,7 @@ def taken_rates(cluster: RateSettings, own: RateSettings) -> RateSettings:
 
 def with_cluster_rates(loaded: LoadedConfig, cluster: RateSettings) -> LoadedConfig:
     """Add a cluster's rates to the settings that a node has loaded."""
-    taken = taken_rates(cluster, own_rates(loaded))
+    taken: Mapping[str, Any] = taken_rates(cluster, own_rates(loaded))
     return replace(
         loaded,
         config=replace(loaded.config, **taken),

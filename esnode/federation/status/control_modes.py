@@ -40,8 +40,8 @@ def differences(modes_by_node: Mapping[str, Mapping[str, str]]) -> Iterator[str]
     `power_control` is left out: a rack's own alerts cover a node that does not enforce its budget.
     """
     nodes_by_modes: dict[tuple[tuple[str, str], ...], list[str]] = {}
-    for name, modes in sorted(modes_by_node.items()):
-        compared = tuple(item for item in modes.items() if item[0] != "power_control")
+    for name, all_modes in sorted(modes_by_node.items()):
+        compared = tuple(item for item in all_modes.items() if item[0] != "power_control")
         nodes_by_modes.setdefault(compared, []).append(name)
     groups = sorted(nodes_by_modes.items(), key=lambda group: -len(group[1]))
     for modes, names in groups[1:]:
