@@ -441,7 +441,9 @@ class Node:
             if stop is Stop.MACHINE:
                 nursery.start_soon(self.work.shut_down)
             await self.power.return_shares(stop)
-        # A shutdown may have been requested during either wait. Its task then stops the agent.
+        # A shutdown may have been requested during any wait. Its task then stops the agent.
+        if self._requested_stop is stop and self._components.usage_sender:
+            await self._components.usage_sender.finish()
         if self._requested_stop is stop:
             await self.insights.stop_notices.announce()
         if self._requested_stop is stop:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode.base.clock import unix_seconds
-from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import exits_on_error, note, query_endpoint
 from esnode.cli.shared.since import parse_since
@@ -19,6 +19,7 @@ from esnode.sdk.insights import fetch_report
 from esnode.views.text.text import one_line, table
 from esnode.views.text.usage import (
     amount_text,
+    copy_notes,
     row_labels,
     slowdown_lines,
     usage_notes,
@@ -57,13 +58,13 @@ _LATER_CSV_COLUMNS = (
     metavar="TIME",
     help="Start: an age (24h) or a UTC time (2026-11-01), rounded down to the hour.",
 )
-@click.option("--until", metavar="TIME", help="End, rounded up to the hour. Default: now.")
+@click.option("--until", metavar="TIME", help="End, rounded down to the hour. Default: now.")
 @click.option(
     "--by",
-    type=click.Choice(["job", "user", "account", "node", "rack"]),
+    type=click.Choice(["job", "user", "account", "node", "rack", "day"]),
     default="job",
     show_default=True,
-    help="What a row stands for. An account is a Unix group, or Slurm's account.",
+    help="What a row stands for. An account is a Unix group, or Slurm's account. Days are in UTC.",
 )
 @click.option("--job", default="", metavar="JOB", help="Only this job, by name or full id.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.report/1).")
@@ -89,10 +90,11 @@ def report(
     SAVED KWH is what policies saved. These last two are estimates, but a SLOWDOWN marked * was
     measured on the job itself. For a rack in shadow mode, the slowdown under its budget is
     predicted from the recorded demand, and compared with tuned caps and the best fixed limits.
-    A scraped inference server also shows its own mean latency.
+    A scraped inference server also shows its own mean latency. The usage of a node that is down or
+    removed comes from a peer's copy.
 
     \b
-      esnode report --since 7d
+      esnode report --since 7d --by day
       esnode report --by user --since 2026-11-01 --until 2026-12-01 --csv
 
     Exit codes: 0 complete, 1 a node's usage is missing or cannot be recorded, 2 usage error,
@@ -104,9 +106,11 @@ def report(
     if as_json and as_csv:
         raise click.UsageError("pass either --json or --csv")
     period = {"since": max(0.0, parse_since(since))}
-    if until is not None:
-        period["until"] = min(parse_since(until, "--until"), unix_seconds() + 86400)
-    if period["since"] >= min(period.get("until", float("inf")), unix_seconds()):
+    now = unix_seconds()
+    # The agent decides when the present is, because its clock may differ.
+    if until is not None and (end := parse_since(until, "--until")) < now:
+        period["until"] = end
+    if period["since"] >= period.get("until", now):
         raise click.UsageError("--since must be in the past, and before --until")
     endpoint = query_endpoint(ctx)
     try:
@@ -114,6 +118,8 @@ def report(
             show("asking every node for its usage")
             usage = fetch_report(endpoint, by=by, job=job, **period)
     except AgentRefused as error:
+        if error.status == 400 and by == "day" and "'day'" in str(error):  # COMPAT(0.13)
+            fail(f"{endpoint.shown} cannot report by day; upgrade its agent.", code=EXIT_USAGE)
         if error.status != 404:
             raise
         fail(f"{endpoint.shown} has no usage report; upgrade its agent.", code=EXIT_DEGRADED)
@@ -125,6 +131,8 @@ def report(
             echo(json.dumps(usage if job else document, indent=2))
         elif as_csv:
             echo_document(report_csv(document))
+            for line in copy_notes(document):
+                note(f"note: {line}")
         elif document["rows"]:
             echo(table(*usage_table(document), widest={0: 48}))
             echo(fitted("\n".join(("", *usage_notes(document))), indent=2))

@@ -36,6 +36,7 @@ from esnode.sdk.forecast.capacity import read_domain
 from esnode.sdk.forecast.predictions import predict_observed_racks
 from esnode.sdk.forecast.present_work import WORK_SECONDS_MIN
 from esnode.views.text.power.gain import effect_sentences, estimated_demand_warning
+from esnode.views.text.usage import oldest_record
 
 if TYPE_CHECKING:
     from esnode.model.routes.route import Query
@@ -58,7 +59,7 @@ class ReportRacks:
         self._ctx = ctx
         self._endpoint = endpoint
         # The time of the oldest usage record on any node, as ISO 8601 text.
-        oldest = min(filter(None, (node["recorded_since"] for node in report["nodes"])), default="")
+        oldest = oldest_record(report)
         self._since_ms = int(1000 * parse_since(report["since"]))
         self._until_ms = int(1000 * parse_since(report["until"]))
         self._oldest_ms = int(1000 * parse_since(oldest or report["since"]))

@@ -11,7 +11,7 @@ import trio
 
 from cluster.base.errors import Malformed
 from cluster.base.files import node_folder
-from cluster.base.ids import WORK, NodeId, RackId
+from cluster.base.ids import WORK, ClusterId, NodeId, RackId
 from cluster.base.members import MemberState
 from cluster.base.structs import replace
 from cluster.identity.chains import NodeIdentity
@@ -85,6 +85,11 @@ class ClusterPeers:
             rack=identity.rack,
             has_expired=_has_expired(self._cluster, identity),
         )
+
+    def cluster_id(self) -> ClusterId | None:
+        """Return the ID of this node's cluster; None if it is not in one."""
+        host = self._host()
+        return None if host is None else host.keys.identity.cluster_id
 
     def others(self) -> tuple[PeerNode, ...]:
         """Return all known peers that may run jobs, sorted by id."""

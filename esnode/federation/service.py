@@ -149,8 +149,7 @@ class ClusterService:
         self._versions = MemberVersions(state_folder)
         self.release_of = self._versions.release_of
         self._rpc_handlers: dict[str, MemberRpcHandler] = {}
-        self._announce_leave: Callable[[str], Awaitable[None]] | None = None
-        """Tells peers which user makes this node leave."""
+        self._before_leaving: list[Callable[[str], Awaitable[None]]] = []
         self._names: dict[NodeId, str] = {}
         """Includes former members."""
         self.rejected_total: dict[str, int] = {}
@@ -289,9 +288,9 @@ class ClusterService:
         else:
             self.set_error(_RESTARTING, code="starting")
 
-    def call_before_leaving(self, announce: Callable[[str], Awaitable[None]]) -> None:
-        """Set the function that tells the peers who made this node leave."""
-        self._announce_leave = announce
+    def call_before_leaving(self, step: Callable[[str], Awaitable[None]]) -> None:
+        """Add a step that still needs the peers. It receives the user who makes the node leave."""
+        self._before_leaving.append(step)
 
     def explain_unusable(self, line: str) -> None:
         """Record that the agent cannot join a cluster because its state directory is unusable."""
@@ -506,8 +505,8 @@ class ClusterService:
             if host.keys.identity.name in host.view().shared_names:
                 lifecycle.allow_renaming(node_folder(self._folder))
             lifecycle.mark_left(node_folder(self._folder), by=by)
-            if self._announce_leave is not None:
-                await self._announce_leave(by)
+            for step in self._before_leaving:
+                await step(by)
             informed = await host.leave()
         self._changed.set()
         self.events.add("self", host.keys.identity.name, after="left", reason=f"requested by {by}")

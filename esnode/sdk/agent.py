@@ -195,12 +195,20 @@ class Agent:
         by: str = "job",
         job: str = "",
     ) -> dict[str, Any]:
-        """Return the document of ``esnode report --json``. A `timedelta` is an age."""
+        """Return the document of ``esnode report --json``. A `timedelta` is an age.
+
+        Both ends are rounded down to the hour, but a period that reaches the present includes the
+        running hour. `by` is ``job``, ``user``, ``account``, ``node``, ``rack`` or ``day``.
+        """
         from esnode.sdk.forecast.predictions import predict_observed_racks
 
+        now_ms = int(1000 * unix_seconds())
         period = _period_ms(since, until)
         since_ms, until_ms = period
         query = {"since": since_ms / 1000, "until": until_ms / 1000, "by": by, "job": job}
+        # The agent decides when the present is, because its clock may differ.
+        if until_ms >= now_ms:
+            del query["until"]
         path = f"/v1/report?{urlencode(query, errors='replace')}"
         report = request_document(
             self.endpoint, path, schema="esnode.report/", timeout_seconds=_REPORT_SECONDS

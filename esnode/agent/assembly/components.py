@@ -38,7 +38,7 @@ from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.gate_reports import GateReporter
 from esnode.federation.rate_records import ClusterRates
 from esnode.federation.service import ClusterService
-from esnode.insights.accounting import collector
+from esnode.insights.accounting.survey import USAGE
 from esnode.jobs.cluster.evacuation.gpu_drains import GpuDrains
 from esnode.jobs.inventory.workloads import OWN
 from esnode.jobs.model.ids import JobId
@@ -53,6 +53,8 @@ from esnode.telemetry.worker import Clock
 if TYPE_CHECKING:
     from esnode.control.schedulers.service import SchedulerService
     from esnode.control.schedulers.slurm.privacy import SlurmPrivacy
+    from esnode.insights.accounting.copies.holder import CopyHolder
+    from esnode.insights.accounting.copies.sender import CopySender
     from esnode.insights.accounting.recorder import UsageRecorder
 
 
@@ -214,11 +216,14 @@ class Components:
         self.site_limits = SiteLimitMonitor(self.power)
 
     def _build_accounting(self, config: Config) -> None:
-        self.usage_recorder = self._make_usage_recorder(config)
-        self.report_api = ReportApi(
-            self.usage_recorder, ClusterPeers(self.cluster, self.state_folder)
-        )
-        self.cluster.serve(collector.USAGE, self.report_api.answer)
+        peers = ClusterPeers(self.cluster, self.state_folder)
+        self.usage_recorder: UsageRecorder | None = None
+        self.usage_sender: CopySender | None = None
+        self.usage_holder: CopyHolder | None = None
+        if config.enable_accounting:
+            self._build_usage_storage(peers)
+        self.report_api = ReportApi(self.usage_recorder, peers, self.usage_holder)
+        self.cluster.serve(USAGE, self.report_api.answer)
 
     def _make_scheduler(self, config: Config) -> SchedulerService | None:
         if config.scheduler == "none":
@@ -241,10 +246,9 @@ class Components:
             is_own_limit_binding=self._is_own_limit_binding,
         )
 
-    def _make_usage_recorder(self, config: Config) -> UsageRecorder | None:
-        if not config.enable_accounting:
-            return None
+    def _build_usage_storage(self, peers: ClusterPeers) -> None:
         from esnode.insights.accounting import recorder, sources, store
+        from esnode.insights.accounting.copies import folder, holder, sender, wire
 
         usage_sources = sources.UsageSources(
             self.current_config,
@@ -254,9 +258,17 @@ class Components:
             curves=self.migration.scheduler.curves,
             scheduler=self.scheduler,
         )
-        return recorder.UsageRecorder(
+        self.usage_recorder = recorder.UsageRecorder(
             usage_sources, store.UsageStore(self.state_folder), self.power.uncapped_draws
         )
+        self.usage_sender = sender.CopySender(
+            self.usage_recorder, peers, usage_sources.rates, self.state_folder
+        )
+        self.usage_holder = holder.CopyHolder(
+            folder.CopyFolder(self.state_folder), peers, lambda: self.cluster_rates.rates
+        )
+        self.cluster.serve(wire.USAGE_COPY, self.usage_holder.answer_update)
+        self.cluster.call_before_leaving(self.usage_sender.finish)
 
     # Callbacks that lead to a component that is built later than their caller.
 

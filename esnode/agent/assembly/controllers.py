@@ -163,6 +163,9 @@ def _optional_controllers(components: Components) -> dict[str, Controller]:
         controllers["slurm-privacy"] = advisory(run=privacy.run)
     if usage := components.usage_recorder:
         controllers["accounting"] = advisory(run=usage.run, observe=usage.observe)
+    if components.usage_sender and components.usage_holder:
+        controllers["usage-sender"] = advisory(run=components.usage_sender.run)
+        controllers["usage-holder"] = advisory(run=components.usage_holder.run)
     if config.control_overdraw != "off":
         from esnode.control.overdraw import OverdrawController
 

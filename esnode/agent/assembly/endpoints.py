@@ -13,7 +13,7 @@ from esnode.agent.assembly.observations import unusable_gpus
 from esnode.agent.controller import Controller
 from esnode.config import LoadedConfig
 from esnode.drivers.release import GpuReleaseManager
-from esnode.model.routes.control import REPORT
+from esnode.model.routes.control import REPORT, USAGE_COPIES
 
 
 def make_endpoints(components: Components, settings: Callable[[], LoadedConfig]) -> Endpoints:
@@ -22,6 +22,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
     def add_views(app: App) -> None:
         components.insights.add_routes(app)
         app.serve(REPORT)(components.report_api.get)
+        app.serve(USAGE_COPIES)(components.report_api.get_copies)
         add_limit_routes(app, components.cluster, components.limit_recorder)
 
     _register_control_status_sections(components)

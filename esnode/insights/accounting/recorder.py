@@ -15,21 +15,26 @@ import structlog
 import trio
 
 from esnode.base.clock import monotonic_seconds, unix_seconds
-from esnode.base.times import utc_text
 from esnode.base.user_directory import name_of, name_of_group
 from esnode.insights.accounting.meter import GpuMark, UsageMeter
 from esnode.insights.accounting.sources import UsageSources
-from esnode.insights.accounting.store import DAMAGED, HOURS_MAX, StoreError, UsageLost, UsageStore
+from esnode.insights.accounting.store import DAMAGED, StoreError, UsageLost, UsageStore
 from esnode.insights.accounting.usage import (
     FREE_KINDS,
     HOUR_SECONDS,
+    HOURS_MAX,
     Bucket,
     Consumer,
+    Loss,
+    NodeCost,
     NodeEnergy,
     Usage,
+    UsageFile,
     UsagePage,
     UsageQuery,
     UsageRow,
+    day_of,
+    error_text,
 )
 from esnode.jobs.inventory.workloads import OWN
 from esnode.model.readings.snapshot import Snapshot
@@ -95,7 +100,15 @@ class UsageRecorder:
         self._losses: dict[str, tuple[float, float]] = {}
         self._node_energy: dict[int, NodeEnergy] = {}
         """Not written yet, by hour."""
+        self._node_costs: dict[tuple[int, str], NodeCost] = {}
+        """Not written yet, by hour and currency."""
         self._node_joules: float | None = None
+        self._pause: trio.CancelScope | None = None
+        """The wait for the next write, while that wait lasts."""
+        self._flushed: trio.Event | None = None
+        """Set by the next write; None unless a caller of `flush` waits for one."""
+        self.stored_until: float | None = None
+        """The Unix time up to which the file has all usage; None until this agent has written."""
         self._downtime: trio.Event | None = None
         """Pending until the time for which the agent was down is accounted."""
 
@@ -111,15 +124,46 @@ class UsageRecorder:
                 self._changed.set()
         try:
             while True:
-                await trio.sleep(_CHECK_SECONDS)
-                with trio.move_on_after(_WRITE_SECONDS - _CHECK_SECONDS):
-                    await self._changed.wait()
+                if self._flushed is None:
+                    await self._wait_for_next_write()
+                flushed, self._flushed = self._flushed, None
                 self._changed = trio.Event()
-                await self._write(self._meter)
+                try:
+                    await self._write(self._meter)
+                finally:
+                    if flushed is not None:
+                        flushed.set()
         finally:
             if not self._is_writing:  # otherwise the next start continues from the stored position
                 with trio.move_on_after(_LAST_WRITE_SECONDS, shield=True):
                     await self._write(self._meter)
+
+    async def _wait_for_next_write(self) -> None:
+        with trio.CancelScope() as self._pause:
+            await trio.sleep(_CHECK_SECONDS)
+            with trio.move_on_after(_WRITE_SECONDS - _CHECK_SECONDS):
+                await self._changed.wait()
+
+    async def flush(self) -> None:
+        """Wait until the pending usage is written, or that write has failed.
+
+        The write runs in the recorder's own task, so a caller's timeout cannot interrupt it.
+        """
+        if self._meter is None:
+            return
+        flushed = self._flushed = self._flushed or trio.Event()
+        if self._pause is not None:
+            self._pause.cancel()
+        await flushed.wait()
+
+    async def read[T](self, work: Callable[[UsageStore], T]) -> T:
+        """Read from the usage file in its thread. Raises `StoreError`."""
+        return await self._in_thread(partial(work, self._store))
+
+    @property
+    def losses(self) -> list[Loss]:
+        """The periods whose usage is known to be missing."""
+        return [Loss(reason, *period) for reason, period in self._losses.items()]
 
     def observe(self, snapshot: Snapshot) -> None:
         """Account a snapshot if it has a new GPU reading."""
@@ -163,10 +207,16 @@ class UsageRecorder:
         before = self._node_joules
         self._node_joules = total
         if node is not None and total is not None and before is not None and total > before:
-            energy = self._node_energy.setdefault(int(unix_seconds() // HOUR_SECONDS), NodeEnergy())
+            hour = int(unix_seconds() // HOUR_SECONDS)
+            energy = self._node_energy.setdefault(hour, NodeEnergy())
             energy.joules += total - before
             if node.is_estimated:
                 energy.estimated_joules += total - before
+            rates = self._sources.rates()
+            if (cost := rates.cost_of(total - before)) is not None:
+                priced = self._node_costs.setdefault((hour, rates.currency), NodeCost())
+                priced.joules += total - before
+                priced.cost += cost
 
     def _note_loss(self, reason: str, since: float, until: float) -> None:
         """Remember a loss for as long as the lost usage would have been kept."""
@@ -174,15 +224,10 @@ class UsageRecorder:
             known_since, known_until = self._losses.get(reason, (since, until))
             self._losses[reason] = min(since, known_since), max(until, known_until)
 
-    def _errors(self, hours: range) -> str:
-        """Return every reason why the usage of these hours may be incomplete."""
-        losses = []
-        for reason, (since, until) in self._losses.items():
-            if since < hours.stop * HOUR_SECONDS and until > hours.start * HOUR_SECONDS:
-                start = f"from {utc_text(since)} to" if since else "before"
-                losses.append(f"usage {start} {utc_text(until)} is lost: {reason}")
+    def _errors(self) -> str:
+        """Return why usage may be incomplete, apart from the losses."""
         starting = "" if self._downtime is None else _STARTING
-        return "; ".join(filter(None, (self._write_error, self._load_error, starting, *losses)))
+        return "; ".join(filter(None, (self._write_error, self._load_error, starting)))
 
     async def page(self, query: UsageQuery) -> UsagePage:
         """Return a page of this node's usage, including what is not written yet."""
@@ -205,14 +250,19 @@ class UsageRecorder:
                     page.node_energy = page.node_energy or NodeEnergy()
                     page.node_energy.joules += energy.joules
                     page.node_energy.estimated_joules += energy.estimated_joules
+            page.node_cost = page.node_cost or NodeCost()
+            for (hour, currency), priced in self._node_costs.items():
+                if hour in query.hours and currency == rates.currency:
+                    page.node_cost.joules += priced.joules
+                    page.node_cost.cost += priced.cost
             hours = [bucket.hour for bucket in meter.pending]
             page.rows += self._pending_rows(meter, query, page.last, rates.currency)
 
-        for row in page.rows:
-            rates.apply(row.usage)
-        page.currency = rates.currency
+        rates.apply_to_page(page)
         page.first_hour = page.first_hour or min(hours, default=None)
-        page.error = page.error or self._errors(query.hours)
+        file_id = page.file.id if page.file else ""
+        page.file = UsageFile(file_id, page.error or self._errors(), self.losses)
+        page.error = error_text(page.file.error, page.file.losses, query.hours)
         return page
 
     def _pending_rows(
@@ -226,6 +276,7 @@ class UsageRecorder:
         rows = [
             UsageRow(consumer, Usage(), speed.ratio, consumer in meter.measured)
             for consumer, speed in meter.speeds.items()
+            if query.job in ("", consumer.id, consumer.name)
         ]
         # Present speeds belong only in a report by job whose period includes the present.
         if query.by != "job" or not query.since <= unix_seconds() < query.until:
@@ -235,8 +286,11 @@ class UsageRecorder:
         sums: dict[tuple[Consumer, str], Usage] = {}
         hours = query.hours
         for bucket, usage in meter.pending.items():
-            if bucket.hour in hours:
-                sums.setdefault((bucket.consumer, bucket.currency), Usage()).add(usage)
+            consumer = bucket.consumer
+            if bucket.hour in hours and query.job in ("", consumer.id, consumer.name):
+                if query.by == "day":
+                    consumer = consumer._replace(id=day_of(bucket.hour))
+                sums.setdefault((consumer, bucket.currency), Usage()).add(usage)
         for (consumer, priced_in), usage in sums.items():
             if priced_in != currency:
                 usage.cost = 0.0
@@ -246,7 +300,6 @@ class UsageRecorder:
                     usage.charged_seconds = 0.0
             rows.append(UsageRow(consumer, usage))
 
-        rows = [row for row in rows if query.job in ("", row.consumer.id, row.consumer.name)]
         accounts = self._named_accounts(meter)
         for row in rows:
             row.consumer = self._named(row.consumer)
@@ -303,6 +356,8 @@ class UsageRecorder:
             renamed = dict(meter.renamed)
             accounts = self._named_accounts(meter)
             node_energy = copy.deepcopy(self._node_energy)
+            node_costs = copy.deepcopy(self._node_costs)
+            is_caught_up = self._downtime is None
             meter.pending = {}
             self._is_writing = True
 
@@ -316,6 +371,7 @@ class UsageRecorder:
                         encoded,
                         renamed=renamed,
                         node_energy=node_energy,
+                        node_costs=node_costs,
                         accounts=accounts,
                     )
                 )
@@ -326,6 +382,8 @@ class UsageRecorder:
                 except UsageLost:
                     await add()  # starts a new file, with the loss
                 self._write_error = ""
+                if is_caught_up:
+                    self.stored_until = position.unix_seconds
                 # Forget what has been written, but not what the meter has added meanwhile.
                 meter.renamed = dict(meter.renamed.items() - renamed.items())
                 recent = {
@@ -335,7 +393,7 @@ class UsageRecorder:
                 meter.accounts = {
                     job: account for job, account in meter.accounts.items() if job in recent
                 }
-                self._forget_written(node_energy)
+                self._forget_written(node_energy, node_costs)
             except StoreError as error:
                 for bucket, usage in meter.pending.items():
                     batch.setdefault(bucket, Usage()).add(usage)
@@ -345,8 +403,16 @@ class UsageRecorder:
                 self._write_error = f"new usage is only in memory: cannot write {error}"
             self._is_writing = False
 
-    def _forget_written(self, written: dict[int, NodeEnergy]) -> None:
-        """Subtract the written energy, and keep what was added during the write."""
+    def _forget_written(
+        self, written: dict[int, NodeEnergy], costs: dict[tuple[int, str], NodeCost]
+    ) -> None:
+        """Subtract the written energy and cost, and keep what was added during the write."""
+        for key, priced in costs.items():
+            unwritten = self._node_costs[key]
+            unwritten.joules -= priced.joules
+            unwritten.cost -= priced.cost
+            if not unwritten.joules:
+                del self._node_costs[key]
         for hour, energy in written.items():
             left = self._node_energy[hour]
             left.joules -= energy.joules

@@ -7,10 +7,10 @@ allowed. The *gain* is the work done beyond the *static* baseline, in which the 
 split equally among its nodes.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from math import isclose
-from typing import NotRequired
+from typing import NamedTuple, NotRequired
 
 from esnode.base.times import optional_utc_text, utc_text
 from esnode.insights.accounting.usage import (
@@ -24,7 +24,13 @@ from esnode.insights.accounting.usage import (
     UsageRow,
 )
 from esnode.model.documents.forecast import BudgetEffect
-from esnode.model.documents.report import ReportFigures, ReportNode, ReportRow, UsageReport
+from esnode.model.documents.report import (
+    ReportCopy,
+    ReportFigures,
+    ReportNode,
+    ReportRow,
+    UsageReport,
+)
 from esnode.model.routes.control import REPORT
 
 _JOULES_PER_KILOWATT_HOUR = 3.6e6
@@ -54,6 +60,16 @@ class Report(UsageReport):
     """The output of `esnode report`."""
 
     predictions: NotRequired[list[RackPrediction]]
+
+
+class CopyAnswer(NamedTuple):
+    """All rows of a copy, under the name and the rack of the node that recorded them."""
+
+    node: str
+    rack: str
+    page: UsagePage
+    holder: str
+    complete_until: float | None
 
 
 @dataclass(slots=True)
@@ -91,18 +107,18 @@ class _Sum:
 
 def build_report(
     query: UsageQuery,
-    answers: Iterable[tuple[str, str, UsagePage]],
+    answers: Sequence[tuple[str, str, UsagePage]],
     unreachable: Mapping[str, str],
     now: float,
+    copies: Sequence[CopyAnswer] = (),
 ) -> Report:
-    """Merge the nodes' usage into one report, with the highest energy first.
+    """Merge the nodes' usage into one report, with the highest energy or the earliest day first.
 
     Each of `answers` is a node's name, its rack, and a page with all rows of that node.
     """
     sums: dict[tuple[str, str], _Sum] = {}
     total = _Sum(Consumer(""))
-    nodes = []
-    for node, rack, page in answers:
+    for node, rack, page in (*answers, *(copy[:3] for copy in copies)):
         for row in page.rows:
             group = _group(query.by, row.consumer, node, rack)
             key = (group.kind, group.id)
@@ -114,25 +130,18 @@ def build_report(
             entry.add(row, node, page.currency)
             total.add(row, node, page.currency)
 
-        recorded_since = optional_utc_text(page.first_hour and page.first_hour * HOUR_SECONDS)
-        # A node's whole energy cannot be attributed to one job.
-        energy = None if query.job else page.node_energy
-        kilowatt_hours = None
-        is_estimated = False
-        if energy is not None:
-            kilowatt_hours = round(energy.joules / _JOULES_PER_KILOWATT_HOUR, 7)
-            is_estimated = energy.estimated_joules > _ESTIMATED_RATIO * energy.joules
-        nodes.append(
-            ReportNode(
-                name=node,
-                recorded_since=recorded_since,
-                error=page.error or None,
-                node_kilowatt_hours=kilowatt_hours,
-                is_node_estimated=is_estimated,
-            )
+    nodes = [_node(name, page, query) for name, _, page in answers]
+    copied = [
+        ReportCopy(
+            **_node(copy.node, copy.page, query),
+            holder=copy.holder,
+            complete_until=optional_utc_text(copy.complete_until),
         )
-
+        for copy in copies
+    ]
     ordered = sorted(sums.values(), key=lambda entry: (-entry.usage.joules, entry.consumer))
+    if query.by == "day":
+        ordered.sort(key=lambda entry: entry.consumer.id)
     return {
         "schema": REPORT.schema,
         "by": query.by,
@@ -142,7 +151,29 @@ def build_report(
         "total": _figures(total),
         "nodes": sorted(nodes, key=lambda node: node["name"]),
         "unreachable": dict(unreachable),
+        "copies": sorted(copied, key=lambda copy: (copy["name"], copy["complete_until"] or "")),
     }
+
+
+def _node(name: str, page: UsagePage, query: UsageQuery) -> ReportNode:
+    # A node's whole energy cannot be attributed to one job.
+    energy = None if query.job else page.node_energy
+    kilowatt_hours = cost = None
+    is_estimated = False
+    if energy is not None:
+        kilowatt_hours = round(energy.joules / _JOULES_PER_KILOWATT_HOUR, 7)
+        is_estimated = energy.estimated_joules > _ESTIMATED_RATIO * energy.joules
+        if page.node_cost and isclose(page.node_cost.joules, energy.joules, rel_tol=1e-6):
+            cost = round(page.node_cost.cost, 7)
+    return ReportNode(
+        name=name,
+        recorded_since=optional_utc_text(page.first_hour and page.first_hour * HOUR_SECONDS),
+        error=page.error or None,
+        node_kilowatt_hours=kilowatt_hours,
+        is_node_estimated=is_estimated,
+        node_cost=cost,
+        currency=None if cost is None else page.currency,
+    )
 
 
 def _group(by: str, consumer: Consumer, node: str, rack: str) -> Consumer:
@@ -150,6 +181,8 @@ def _group(by: str, consumer: Consumer, node: str, rack: str) -> Consumer:
     if by in ("node", "rack"):
         name = node if by == "node" else rack
         return Consumer(by, name, name)
+    if by == "day":
+        return Consumer(by, consumer.id, consumer.id)
     if consumer.kind in (IDLE, UNOBSERVED):
         return Consumer(consumer.kind)
     if by == "account":

@@ -19,7 +19,7 @@ from esnode.base.clock import unix_seconds
 from esnode.config import Config
 from esnode.control.policy.service import PolicyService
 from esnode.insights.accounting.meter import MeterContext
-from esnode.insights.accounting.usage import Rates
+from esnode.insights.accounting.usage import RATE_SETTINGS, Rates
 from esnode.jobs.inventory.workloads import Workload
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.placement.learned_curves import LearnedCurves
@@ -70,12 +70,7 @@ class UsageSources:
     def rates(self) -> Rates:
         """Return the rates in force."""
         config = self._config()
-        return Rates(
-            config.energy_price_per_kilowatt_hour,
-            config.energy_price_currency,
-            config.carbon_intensity_grams_per_kilowatt_hour,
-            config.gpu_price_per_hour,
-        )
+        return Rates(*(getattr(config, key) for key in RATE_SETTINGS))
 
     def workloads(self, snapshot: Snapshot) -> list[Workload]:
         """Return the users of the node's GPUs."""

@@ -4,26 +4,40 @@ A *consumer* is a workload, `IDLE` or `UNOBSERVED`. The file also holds the *pos
 record of how far the GPUs' energy counters are accounted. Usage and position are written in one
 transaction, so that a crash neither loses energy nor counts it twice. All calls block.
 
+The file has a random ID, and each of its days has a *version* that changes with the day's rows. A
+peer's copy of the file has the same format, and is updated by whole days.
+
 The rollback journal, unlike a write-ahead log, allows reads on a full or read-only disk.
 """
 
+import secrets
 import sqlite3
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from cluster.base.files import is_present
 from esnode.insights.accounting.usage import (
+    DAY_HOURS,
     FIELDS,
     FREE_KINDS,
+    HOUR_SECONDS,
+    HOURS_MAX,
     IDLE,
     UNOBSERVED,
     Bucket,
     Consumer,
+    HourCost,
+    HourEnergy,
+    HourUsage,
+    NodeCost,
     NodeEnergy,
+    StoredRow,
     Usage,
+    UsageFile,
     UsagePage,
     UsageQuery,
     UsageRow,
@@ -31,11 +45,9 @@ from esnode.insights.accounting.usage import (
 from esnode.insights.history.database import transaction
 
 FILE_NAME = "usage.sqlite3"
-_DAMAGED_NAME = f"{FILE_NAME}.damaged"
+DAMAGED_SUFFIX = ".damaged"
 DAMAGED = f"{FILE_NAME} was damaged, and was renamed to .damaged"
 FORMAT_VERSION = 1
-HOURS_MAX = 90 * 24
-"""Counts recorded hours, so that a wrong clock deletes nothing."""
 BYTES_MAX = 64 * 1024**2
 PAGE_ROWS = 1000
 """At most 7 MB with the longest names; a peer's answer may have 16 MiB."""
@@ -59,12 +71,32 @@ INSERT INTO usage (hour, kind, id, name, user, currency, {", ".join(FIELDS)})
 VALUES ({", ".join("?" * (6 + len(FIELDS)))})
 ON CONFLICT ({_KEY}) DO UPDATE SET {_INCREMENTS}
 """
-_NODE_SCHEMA = """
-CREATE TABLE IF NOT EXISTS node_energy (
-    hour INTEGER PRIMARY KEY, joules REAL, estimated_joules REAL
+_LATER_TABLES = (
+    "node_energy (hour INTEGER PRIMARY KEY, joules REAL, estimated_joules REAL)",
+    # The cost has its own table, because older agents fill `node_energy` without naming columns.
+    """node_cost (
+        hour INTEGER, currency TEXT, joules REAL, cost REAL, PRIMARY KEY (hour, currency)
+    ) WITHOUT ROWID""",
+    "days (day INTEGER PRIMARY KEY, version INTEGER NOT NULL)",
 )
+"""Added on demand, because older files have the same format version without these tables."""
+_HOURLY_TABLES = ("usage", "node_energy", "node_cost")
+_VERSION_TRIGGER = f"""
+CREATE TRIGGER {{table}}_{{change}} AFTER {{change}} ON {{table}} BEGIN
+    UPDATE file SET revision = revision + 1;
+    INSERT INTO days VALUES (NEW.hour / {DAY_HOURS}, (SELECT revision FROM file))
+    ON CONFLICT (day) DO UPDATE SET version = excluded.version;
+END
 """
-"""Added on demand, because a file of 0.3.0 has the same format version without this table."""
+"""A trigger also notes the changes that an older agent makes after a rollback."""
+_COPY = f"""
+INSERT INTO usage (hour, kind, id, name, user, currency, account, {", ".join(FIELDS)})
+VALUES ({", ".join("?" * (7 + len(FIELDS)))})
+"""
+_ADD_COST = """
+INSERT INTO node_cost VALUES (?, ?, ?, ?) ON CONFLICT (hour, currency) DO UPDATE SET
+joules = joules + excluded.joules, cost = cost + excluded.cost
+"""
 _ADD_NODE = """
 INSERT INTO node_energy VALUES (?, ?, ?) ON CONFLICT (hour) DO UPDATE SET
 joules = joules + excluded.joules, estimated_joules = estimated_joules + excluded.estimated_joules
@@ -77,7 +109,12 @@ _IN_CURRENCY = {  # usage that was priced in another currency counts as not pric
     "unpriced_joules": "CASE currency WHEN :currency THEN unpriced_joules ELSE joules END",
 }
 _CATEGORY = f"CASE WHEN kind IN ('{IDLE}', '{UNOBSERVED}') THEN kind ELSE '' END"
-_GROUPS = {"job": "kind, id", "user": f"{_CATEGORY}, user", "account": f"{_CATEGORY}, {{account}}"}
+_GROUPS = {
+    "job": "kind, id",
+    "user": f"{_CATEGORY}, user",
+    "account": f"{_CATEGORY}, {{account}}",
+    "day": f"{_CATEGORY}, date(hour * {HOUR_SECONDS}, 'unixepoch')",
+}
 """The two SQL expressions to group by, for each `UsageQuery.by`. They must match
 `UsageQuery.group_of`.
 """
@@ -91,16 +128,28 @@ class UsageLost(StoreError):
     """The stored usage is gone. The next write starts a new file."""
 
 
+class StoredDays(NamedTuple):
+    """What a usage file has."""
+
+    file: str
+    """The file's ID."""
+    versions: dict[int, int]
+    """By day since the Unix epoch."""
+
+
 class UsageStore:
-    """One node's usage file. One thread at a time may call it.
+    """One node's usage file, or a copy of it. One thread at a time may call it.
 
     Each call opens the file anew, so a deleted or damaged file is noticed and reported as
     `UsageLost`. New columns and tables are added on demand, and older agents ignore them, so the
     format version need not change.
     """
 
-    def __init__(self, folder: Path, bytes_max: int = BYTES_MAX) -> None:
-        self._path = folder.absolute() / FILE_NAME
+    def __init__(self, folder: Path, bytes_max: int = BYTES_MAX, *, name: str = FILE_NAME) -> None:
+        self._path = folder.absolute() / name
+        self._damaged_path = self._path.with_name(name + DAMAGED_SUFFIX)
+        # Chosen in advance, so that a report can match unwritten usage with its later copy.
+        self._next_id = secrets.token_hex(16)
         self._bytes_max = bytes_max
         self._pruned_hour: int | None = None
         self._has_tables = False
@@ -108,7 +157,7 @@ class UsageStore:
     def damaged_unix_seconds(self) -> float | None:
         """Return when the file that was set aside was last written; None if there is none."""
         try:
-            return self._path.with_name(_DAMAGED_NAME).stat().st_mtime
+            return self._damaged_path.stat().st_mtime
         except OSError:
             return None
 
@@ -125,11 +174,13 @@ class UsageStore:
         *,
         renamed: Mapping[tuple[str, str], Consumer] | None = None,
         node_energy: Mapping[int, NodeEnergy] | None = None,
+        node_costs: Mapping[tuple[int, str], NodeCost] | None = None,
         accounts: Mapping[tuple[str, str], str] | None = None,
     ) -> None:
         """Add usage and replace the position, both or neither, and delete the oldest hours.
 
-        `renamed` moves the stored rows of a kind and ID to a consumer. `node_energy` is by hour.
+        `renamed` moves the stored rows of a kind and ID to a consumer. `node_energy` is by hour,
+        and `node_costs` by hour and currency.
         """
         rows = (
             (bucket.hour, *bucket.consumer, bucket.currency, *msgspec.structs.astuple(amounts))
@@ -138,21 +189,76 @@ class UsageStore:
         with self._open(create=True) as db:
             assert db is not None
             with transaction(db):
-                # Adding columns is safe, because older agents name every column that they use.
-                for name in _missing_columns(db):
-                    db.execute(f"ALTER TABLE usage ADD COLUMN {name} REAL NOT NULL DEFAULT 0")
+                _extend_schema(db)
+                if is_new := not _has_table(db, "file"):
+                    _start_versions(db, self._next_id)
                 for key, consumer in (renamed or {}).items():
                     _rename(db, key, consumer)
                 db.executemany(_ADD, rows)
-                if accounts and _missing_columns(db, ["account"]):
-                    db.execute("ALTER TABLE usage ADD COLUMN account TEXT NOT NULL DEFAULT ''")
                 for key, account in (accounts or {}).items():
                     db.execute(_SET_ACCOUNT, (account, *key))
-                db.execute(_NODE_SCHEMA)
                 for hour, energy in (node_energy or {}).items():
                     db.execute(_ADD_NODE, (hour, energy.joules, energy.estimated_joules))
+                for (hour, currency), priced in (node_costs or {}).items():
+                    db.execute(_ADD_COST, (hour, currency, priced.joules, priced.cost))
                 db.execute("REPLACE INTO position VALUES (0, ?)", (position,))
                 self._prune(db)
+            if is_new:
+                self._next_id = secrets.token_hex(16)
+
+    def days(self) -> StoredDays:
+        """Return the version of each day. A file that only older agents have written has none."""
+        with self._open() as db:
+            return self._days(db)
+
+    def read_day(self, day: int) -> tuple[StoredDays, list[StoredRow]]:
+        """Return the rows of a day, and the versions that were current when they were read."""
+        with self._open() as db:
+            days = self._days(db)
+            if db is None or day not in days.versions:
+                return days, []
+            where = f"WHERE hour >= {day * DAY_HOURS} AND hour < {(day + 1) * DAY_HOURS}"
+            columns = f"hour, kind, id, name, user, currency, account, {', '.join(FIELDS)}"
+            rows: list[StoredRow] = [
+                HourUsage(row[0], Consumer(*row[1:5]), row[5], row[6], Usage(*row[7:]))
+                for row in db.execute(f"SELECT {columns} FROM usage {where}")
+            ]
+            rows += (HourEnergy(*row) for row in db.execute(f"SELECT * FROM node_energy {where}"))
+            rows += (HourCost(*row) for row in db.execute(f"SELECT * FROM node_cost {where}"))
+            return days, rows
+
+    def update_copy(
+        self,
+        position: bytes,
+        days: Iterable[tuple[int, int, Iterable[StoredRow]]] = (),
+        *,
+        first_day: int = 0,
+    ) -> None:
+        """Replace the position and some days of a copy, all or nothing.
+
+        Each of `days` is a day, its version and its rows. The days before `first_day` are deleted.
+        """
+        with self._open(create=True) as db:
+            assert db is not None
+            with transaction(db):
+                _extend_schema(db)
+                _delete_days(db, range(first_day))
+                for day, version, rows in days:
+                    _delete_days(db, range(day, day + 1))
+                    db.execute("INSERT INTO days VALUES (?, ?)", (day, version))
+                    for row in rows:
+                        _insert(db, row)
+                db.execute("REPLACE INTO position VALUES (0, ?)", (position,))
+
+    def _days(self, db: sqlite3.Connection | None) -> StoredDays:
+        has_days = db is not None and _has_table(db, "days")
+        versions = dict(db.execute("SELECT day, version FROM days")) if db and has_days else {}
+        return StoredDays(self._file_id(db), versions)
+
+    def _file_id(self, db: sqlite3.Connection | None) -> str:
+        if db is None or not _has_table(db, "file"):
+            return self._next_id
+        return str(db.execute("SELECT id FROM file").fetchone()[0])
 
     def page(self, query: UsageQuery, currency: str) -> UsagePage:
         """Return the sums of the next groups, in the order of their keys."""
@@ -171,7 +277,7 @@ class UsageStore:
         values |= {"currency": currency, "kind": kind, "key": key}
         with self._open() as db:
             if db is None:
-                return UsagePage()
+                return UsagePage(file=UsageFile(self._file_id(db)))
             terms = _IN_CURRENCY | dict.fromkeys(_missing_columns(db), "0")
             # Free time is covered in any currency, also in rows from before there were charges.
             terms["charged_seconds"] = (
@@ -189,6 +295,8 @@ class UsageStore:
                 last=found[-1][:2] if len(found) == PAGE_ROWS else None,
                 first_hour=db.execute("SELECT MIN(hour) FROM usage").fetchone()[0],
                 node_energy=_node_energy(db, query.hours),
+                node_cost=_node_cost(db, query.hours, currency),
+                file=UsageFile(self._file_id(db)),
             )
 
     def _prune(self, db: sqlite3.Connection) -> None:
@@ -204,10 +312,15 @@ class UsageStore:
             "DELETE FROM node_energy WHERE hour NOT IN "
             f"(SELECT hour FROM node_energy ORDER BY hour DESC LIMIT {HOURS_MAX})"
         )
+        db.execute("DELETE FROM node_cost WHERE hour < (SELECT MIN(hour) FROM node_energy)")
         while _used_bytes(db) > self._bytes_max:
             deleted = db.execute("DELETE FROM usage WHERE hour = (SELECT MIN(hour) FROM usage)")
             if not deleted.rowcount:
                 break
+        db.execute(
+            f"DELETE FROM days WHERE day < (SELECT MIN(hour) / {DAY_HOURS} FROM "
+            "(SELECT MIN(hour) AS hour FROM usage UNION SELECT MIN(hour) FROM node_energy))"
+        )
 
     @contextmanager
     def _open(self, *, create: bool = False) -> Iterator[sqlite3.Connection | None]:
@@ -247,7 +360,7 @@ class UsageStore:
 
     def _set_aside(self) -> bool:
         try:
-            self._path.replace(self._path.with_name(_DAMAGED_NAME))
+            self._path.replace(self._damaged_path)
         except OSError:
             return False
         return True
@@ -257,6 +370,45 @@ def _missing_columns(db: sqlite3.Connection, names: Sequence[str] = FIELDS) -> l
     """Return the fields that are newer than the file."""
     present = {name for _, name, *_ in db.execute("PRAGMA table_info(usage)")}
     return [name for name in names if name not in present]
+
+
+def _has_table(db: sqlite3.Connection, name: str) -> bool:
+    return bool(db.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (name,)).fetchone())
+
+
+def _extend_schema(db: sqlite3.Connection) -> None:
+    """Add what is newer than the file. Older agents name each column of `usage` that they use."""
+    for name in _missing_columns(db, (*FIELDS, "account")):
+        kind = "TEXT NOT NULL DEFAULT ''" if name == "account" else "REAL NOT NULL DEFAULT 0"
+        db.execute(f"ALTER TABLE usage ADD COLUMN {name} {kind}")
+    for table in _LATER_TABLES:
+        db.execute(f"CREATE TABLE IF NOT EXISTS {table}")
+
+
+def _start_versions(db: sqlite3.Connection, file_id: str) -> None:
+    """Give a node's own file its ID, and each of its days a version."""
+    db.execute("CREATE TABLE file (id TEXT NOT NULL, revision INTEGER NOT NULL)")
+    db.execute("INSERT INTO file VALUES (?, 1)", (file_id,))
+    for table in ("usage", "node_energy"):  # a cost changes only together with its energy
+        db.execute(f"INSERT OR IGNORE INTO days SELECT DISTINCT hour / {DAY_HOURS}, 1 FROM {table}")
+        for change in ("insert", "update"):
+            db.execute(_VERSION_TRIGGER.format(table=table, change=change))
+
+
+def _delete_days(db: sqlite3.Connection, days: range) -> None:
+    hours = (days.start * DAY_HOURS, days.stop * DAY_HOURS)
+    for table in _HOURLY_TABLES:
+        db.execute(f"DELETE FROM {table} WHERE hour >= ? AND hour < ?", hours)
+    db.execute("DELETE FROM days WHERE day >= ? AND day < ?", (days.start, days.stop))
+
+
+def _insert(db: sqlite3.Connection, row: StoredRow) -> None:
+    if isinstance(row, HourUsage):
+        amounts = msgspec.structs.astuple(row.usage)
+        db.execute(_COPY, (row.hour, *row.consumer, row.currency, row.account, *amounts))
+    else:
+        sql = _ADD_NODE if isinstance(row, HourEnergy) else _ADD_COST
+        db.execute(sql, msgspec.structs.astuple(row))
 
 
 def _rename(db: sqlite3.Connection, key: tuple[str, str], consumer: Consumer) -> None:
@@ -269,11 +421,21 @@ def _rename(db: sqlite3.Connection, key: tuple[str, str], consumer: Consumer) ->
 
 
 def _node_energy(db: sqlite3.Connection, hours: range) -> NodeEnergy | None:
-    if not db.execute("SELECT 1 FROM sqlite_master WHERE name = 'node_energy'").fetchone():
+    if not _has_table(db, "node_energy"):
         return None
     sql = "SELECT SUM(joules), SUM(estimated_joules) FROM node_energy WHERE hour >= ? AND hour < ?"
     joules, estimated_joules = db.execute(sql, (hours.start, hours.stop)).fetchone()
     return None if joules is None else NodeEnergy(joules, estimated_joules)
+
+
+def _node_cost(db: sqlite3.Connection, hours: range, currency: str) -> NodeCost:
+    if not _has_table(db, "node_cost"):
+        return NodeCost()
+    sql = (
+        "SELECT TOTAL(joules), TOTAL(cost) FROM node_cost "
+        "WHERE hour >= ? AND hour < ? AND currency = ?"
+    )
+    return NodeCost(*db.execute(sql, (hours.start, hours.stop, currency)).fetchone())
 
 
 def _used_bytes(db: sqlite3.Connection) -> int:

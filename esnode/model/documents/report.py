@@ -1,4 +1,4 @@
-"""`GET /v1/report`: the GPU usage of a period."""
+"""`GET /v1/report`: the GPU usage of a period. `GET /v1/report/copies`: where it is stored."""
 
 from typing import NotRequired, TypedDict
 
@@ -35,7 +35,7 @@ class ReportFigures(TypedDict):
 
 
 class ReportRow(ReportFigures):
-    """A job, user, account, node or rack."""
+    """A job, user, account, node, rack or day."""
 
     name: str
     kind: str
@@ -58,6 +58,17 @@ class ReportNode(TypedDict):
     error: str | None
     node_kilowatt_hours: NotRequired[float | None]
     is_node_estimated: NotRequired[bool]
+    node_cost: NotRequired[float | None]
+    """The cost of `node_kilowatt_hours`, which includes the GPUs."""
+    currency: NotRequired[str | None]
+
+
+class ReportCopy(ReportNode):
+    """Usage that was read from a peer's copy, because no node that answered has its file."""
+
+    holder: str
+    complete_until: str | None
+    """Null if the holder never received the whole file."""
 
 
 class UsageReport(TypedDict):
@@ -73,3 +84,34 @@ class UsageReport(TypedDict):
     unreachable: dict[str, str]
     removed: NotRequired[dict[str, str]]
     """When each node of `unreachable` that is no longer a member was removed."""
+    copies: NotRequired[list[ReportCopy]]
+    """A node that is also in `unreachable` may have more usage than its copy."""
+
+
+class UsageCopy(TypedDict):
+    """A copy of a node's usage on a peer."""
+
+    holder: str
+    complete_until: str | None
+
+
+class UsageLocation(TypedDict):
+    """Where the usage of a present or former member can be read."""
+
+    id: str
+    name: str
+    removed_at: str | None
+    file_on: str | None
+    """The answering node that has the usage file. After a renaming, that is another node."""
+    copies: list[UsageCopy]
+    """Those of answering nodes, newest first."""
+
+
+class UsageCopies(TypedDict):
+    """Where the usage of each node can be read."""
+
+    schema: str
+    is_recorded: bool
+    """Whether any answering node has accounting on."""
+    nodes: list[UsageLocation]
+    """The members, and the nodes that were removed in the last 90 days."""

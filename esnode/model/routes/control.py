@@ -9,7 +9,7 @@ from esnode.model.documents.policies import (
     PolicyPlan,
     PolicyStatus,
 )
-from esnode.model.documents.report import UsageReport
+from esnode.model.documents.report import UsageCopies, UsageReport
 from esnode.model.routes.route import NO_QUERY, Role, Route, public_read
 
 _PROFILES = "profiles affect every user's jobs"
@@ -55,6 +55,7 @@ EFFICIENCY = public_read(
     "/v1/efficiency", "esnode.efficiency/1", EfficiencyStatus, peer_query=NO_QUERY
 )
 REPORT = public_read("/v1/report", "esnode.report/1", UsageReport)
+USAGE_COPIES = public_read("/v1/report/copies", "esnode.usage_copies/1", UsageCopies)
 POLICY_HISTORY = Route(
     "GET /v1/policy/history", "esnode.policy_history/1", PolicyHistory, Role.JOB_USER
 )

@@ -43,6 +43,11 @@ def _usage_gaps(report: UsageReport, job_nodes: frozenset[str] | None) -> Iterat
         for label in report["unreachable"]
         if job_nodes is None or label.partition(" ")[0] in job_nodes
     ]
+    copied = {copy["name"]: copy["complete_until"] for copy in report.get("copies", ())}
+    for label in missing:
+        if copied.get(label):
+            yield f"the slowdown leaves out any time on {label} after {copied[label]}"
+    missing = [label for label in missing if not copied.get(label)]
     removed = [label for label in missing if label in report.get("removed", ())]
     if silent := [label for label in missing if label not in removed]:
         yield f"the slowdown leaves out any time on {', '.join(silent)}, which did not answer"

@@ -1,11 +1,12 @@
 """The usage report as a table with notes, for `esnode report` and the web view."""
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import range_list
 from esnode.base.text import UNKNOWN, number
-from esnode.model.documents.report import ReportFigures, ReportRow, UsageReport
+from esnode.model.documents.report import ReportFigures, ReportNode, ReportRow, UsageReport
 
 _NAMES_SHOWN = 5
 _AT_LEAST = ">="
@@ -125,6 +126,67 @@ def amount_text(value: float | None) -> str:
     return number(value, digits=4 if value and abs(value) < 0.01 else 2)
 
 
+def _sources(document: UsageReport) -> list[ReportNode]:
+    return [*document["nodes"], *document.get("copies", ())]
+
+
+def oldest_record(document: UsageReport) -> str:
+    """Return the hour of the oldest record on any node; empty if there is none."""
+    # The times are UTC text in ISO 8601, which sorts chronologically.
+    return min(filter(None, (node["recorded_since"] for node in _sources(document))), default="")
+
+
+class WholeNodes(NamedTuple):
+    """The energy of the whole nodes, including their GPUs, as text."""
+
+    kilowatt_hours: str
+    cost: str
+    """Empty unless all of that energy has a price in one currency."""
+    who: str
+
+
+def whole_nodes(document: UsageReport) -> WholeNodes | None:
+    """Add up the nodes whose energy is known; None if there are none."""
+    sources = _sources(document)
+    known = [node for node in sources if node.get("node_kilowatt_hours") is not None]
+    if not known:
+        return None
+    mark = "~" if any(node["is_node_estimated"] for node in known) else ""
+    energy = sum(node["node_kilowatt_hours"] or 0.0 for node in known)
+    costs = [cost for node in known if (cost := node.get("node_cost")) is not None]
+    currency, *other_currencies = {node.get("currency") for node in known}
+    cost_text = ""
+    if len(costs) == len(known) and not other_currencies:
+        cost_text = f"{mark}{amount_text(sum(costs))} {currency or ''}".rstrip()
+    names = {node["name"] for node in sources}
+    names |= document["unreachable"].keys() - document.get("removed", {}).keys()
+    known_count = len({node["name"] for node in known})
+    who = "the node" if len(names) == 1 else f"{known_count}/{len(names)} nodes"
+    return WholeNodes(mark + amount_text(energy), cost_text, who)
+
+
+def copy_notes(document: UsageReport) -> Iterator[str]:
+    """Yield which usage comes from copies, and up to when each copy is complete."""
+    answered = {node["name"] for node in document["nodes"]}
+    copies = [copy for copy in document.get("copies", ()) if copy["complete_until"]]
+    for copy in copies[:_NAMES_SHOWN]:
+        usage = "earlier usage" if copy["name"] in answered else "usage"
+        yield (
+            f"The {usage} of {copy['name']} comes from a copy on {copy['holder']}, which is "
+            f"complete up to {copy['complete_until']}."
+        )
+    if others := copies[_NAMES_SHOWN:]:
+        names = range_list(list(dict.fromkeys(copy["name"] for copy in others)), 32)
+        earliest = min(copy["complete_until"] or "" for copy in others)
+        yield f"The usage of {names} comes from copies, all complete at least up to {earliest}."
+
+
+def _copied_until(document: UsageReport) -> dict[str, str]:
+    """Return, by node, up to when its last complete copy reaches. Copies are in that order."""
+    copies = document.get("copies", ())
+    return {copy["name"]: copy["complete_until"] for copy in copies if copy["complete_until"]}
+
+
 def usage_notes(document: UsageReport, headings: Mapping[str, str] = _HEADINGS) -> Iterator[str]:
     """Yield the period, and what the table's marks and gaps mean.
 
@@ -132,27 +194,33 @@ def usage_notes(document: UsageReport, headings: Mapping[str, str] = _HEADINGS) 
     """
     total = document["total"]
     nodes = document["nodes"]
-    # The times are UTC text in ISO 8601, which sorts chronologically.
-    oldest_record = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
     removed = document.get("removed", {})
     node_count = len(nodes) + len(document["unreachable"]) - len(removed)
     reporting = f"{len(nodes)}/{node_count}"
-    start = max(oldest_record, document["since"])
+    start = max(oldest_record(document), document["since"])
     origin = " (the hour of the oldest record)" if start != document["since"] else ""
     yield f"GPU usage from {start}{origin} to {document['until']}; {reporting} nodes reporting."
-    if removed:
-        yield f"Removed nodes are not included: {shortened_list(list(removed), _NAMES_SHOWN)}."
-    if late_nodes := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
+    yield from copy_notes(document)
+    copied = {copy["name"] for copy in document.get("copies", ())}
+    if left_out := [name for name in removed if name not in copied]:
+        yield f"Removed nodes are not included: {shortened_list(left_out, _NAMES_SHOWN)}."
+    late_nodes = [
+        node["name"]
+        for node in nodes
+        if (node["recorded_since"] or "") > start and node["name"] not in copied
+    ]
+    if late_nodes:
         yield f"The records of {shortened_list(late_nodes, _NAMES_SHOWN)} begin later."
-    if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack"):
+    if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack", "day"):
         idle_hours = amount_text(total["idle_gpu_hours"])
         idle_energy = amount_text(total["idle_kilowatt_hours"])
         yield f"Idle GPUs account for {idle_hours} GPU-hours and {idle_energy} kWh of the total."
-    if energies := [node for node in nodes if node.get("node_kilowatt_hours") is not None]:
-        mark = "~" if any(node["is_node_estimated"] for node in energies) else ""
-        amount = amount_text(sum(filter(None, (node["node_kilowatt_hours"] for node in energies))))
-        who = "the node" if reporting == "1/1" else f"{len(energies)}/{node_count} nodes"
-        yield f"The table covers only GPUs. With CPUs and the rest, {who} drew {mark}{amount} kWh."
+    if whole := whole_nodes(document):
+        cost = f", which cost {whole.cost}" if whole.cost else ""
+        yield (
+            f"The table covers only GPUs. With CPUs and the rest, {whole.who} drew "
+            f"{whole.kilowatt_hours} kWh{cost}."
+        )
     else:
         yield "The table covers only GPUs, without CPUs and the rest of each node."
 
@@ -200,7 +268,15 @@ def slowdown_lines(total: ReportFigures) -> Iterator[str]:
 
 def usage_warnings(document: UsageReport) -> Iterator[str]:
     """Yield why the report is incomplete."""
-    removed = document.get("removed", {})
+    copied = _copied_until(document)
+    for name, reason in document["unreachable"].items():
+        if name in copied:
+            is_removed = name in document.get("removed", {})
+            cause = f"did not answer ({reason})"
+            if is_removed:
+                cause = f"kept running after its last copy, and was {reason}"
+            yield f"{name} {cause}; its usage is missing after {copied[name]}"
+    removed = {name: at for name, at in document.get("removed", {}).items() if name not in copied}
     if removed:
         subject = "it was" if len(removed) == 1 else "they were"
         yield (
@@ -210,13 +286,13 @@ def usage_warnings(document: UsageReport) -> Iterator[str]:
         )
     by_reason: dict[str, list[str]] = {}
     for name, reason in document["unreachable"].items():
-        if name not in removed:
+        if name not in removed and name not in copied:
             by_reason.setdefault(reason, []).append(name)
     for reason, names in by_reason.items():
         if len(names) > _NAMES_SHOWN:
             yield f"{range_list(names, 32)} did not answer ({reason}); their usage is missing"
         else:
             yield from (f"{name} did not answer ({reason}); its usage is missing" for name in names)
-    for node in document["nodes"]:
+    for node in _sources(document):
         if node["error"]:
             yield f"{node['name']}: {node['error']}"

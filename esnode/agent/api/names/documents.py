@@ -120,7 +120,7 @@ def _neutral_texts(kind: str, document: dict[str, Any]) -> dict[str, str]:
         return {"text": traits.summary if traits else document["code"].replace("-", " ")}
     if kind == "ClusterEvent" and document["kind"] in ("member", "self"):
         return {"subject": document["subject"]}  # a node
-    if kind == "ReportRow" and document.get("kind") in ("node", "rack"):
+    if kind == "ReportRow" and document.get("kind") in ("node", "rack", "day"):
         return {"name": document["name"]}
     return {}
 

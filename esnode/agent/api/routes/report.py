@@ -1,19 +1,23 @@
-"""The public route for the usage report, and the peer RPC behind it."""
+"""The public routes of the usage report, and the peer RPC behind them."""
 
 from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 
+from cluster.base.errors import PeerFault
 from cluster.identity.chains import NodeIdentity
 from esnode.agent.api.query_string import BadQuery, parse_query
 from esnode.agent.api.web import Request, Response
+from esnode.base.clock import unix_seconds
 from esnode.base.thread_pools import thread_pool
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.insights.accounting.collector import ReportTooLarge, collect_report
-from esnode.insights.accounting.usage import UsagePage, UsageQuery
+from esnode.insights.accounting.collector import ReportTooLarge, collect_report, locate_usage
+from esnode.insights.accounting.usage import EmptyPeriod, UsageFile, UsagePage, UsageQuery
+from esnode.model.documents.report import UsageCopies
 
 if TYPE_CHECKING:
+    from esnode.insights.accounting.copies.holder import CopyHolder
     from esnode.insights.accounting.recorder import UsageRecorder
     from esnode.insights.accounting.report import Report
 
@@ -21,18 +25,24 @@ _OFF = "accounting is off; set enable_accounting = true and restart the agent"
 
 
 class ReportApi:
-    """Serves the usage of `recorder`, which is None while accounting is off."""
+    """Serves the usage of `recorder` and the copies of `holder`; None while accounting is off."""
 
-    def __init__(self, recorder: UsageRecorder | None, peers: ClusterPeers) -> None:
+    def __init__(
+        self, recorder: UsageRecorder | None, peers: ClusterPeers, holder: CopyHolder | None = None
+    ) -> None:
         self._recorder = recorder
+        self._holder = holder
         self._peers = peers
         self._querying = trio.Lock()
+        self._locating = trio.Lock()
+        """A lock of its own, so that a recovery does not wait for a long report."""
 
     async def get(self, request: Request) -> Response:
         """Serve the report of all nodes."""
-        query = parse_query(request, UsageQuery)
-        if query.since >= query.until:
-            raise BadQuery("The start of the period is not before its end.")
+        try:
+            query = parse_query(request, UsageQuery).rounded(unix_seconds())
+        except EmptyPeriod as error:
+            raise BadQuery(str(error)) from None
         async with self._querying:
             cut_off = self._peers.why_cut_off()
             try:
@@ -52,12 +62,26 @@ class ReportApi:
             )
         return Response(body, media_type="application/json")
 
+    async def get_copies(self, request: Request) -> UsageCopies:
+        """Say where the usage of each node can be read."""
+        async with self._locating:
+            return await locate_usage(self._peers, self._page)
+
     async def answer(self, peer: NodeIdentity, query: UsageQuery) -> UsagePage:
         """Serve one page to a peer."""
         return await self._page(query)
 
     async def _page(self, query: UsageQuery) -> UsagePage:
-        return await self._recorder.page(query) if self._recorder else UsagePage(error=_OFF)
+        if query.copy:
+            if self._holder is None:
+                raise PeerFault(_OFF)
+            return await self._holder.page(query, *query.copy)
+        if self._recorder is None:
+            return UsagePage(error=_OFF, file=UsageFile(error=_OFF))
+        page = await self._recorder.page(query)
+        if self._holder is not None and page.last is None:
+            page.copies = await self._holder.summaries()
+        return page
 
 
 def encode(report: Report) -> bytes:

@@ -1,4 +1,4 @@
-"""The usage report by user, account and job, with the hours in which held GPUs were unused.
+"""The usage report by user, account, job and day, with the hours in which held GPUs were unused.
 
 A GPU is *held* while it is allocated to a job. The web view first calls `read`, which fetches the
 report into a `Scene`, and then `describe`, which computes the values of the template.
@@ -16,12 +16,13 @@ from esnode.views.text.usage import (
     row_labels,
     usage_notes,
     usage_warnings,
+    whole_nodes,
 )
 from esnode.views.web.address import link
 from esnode.views.web.scene import Scene
 from esnode.views.web.trends import Trends
 
-_GROUPINGS = ("user", "account", "job")
+_GROUPINGS = ("user", "account", "job", "day")
 _JOB_KINDS = ("esnode", "slurm", "kubernetes")
 _ROWS_MAX = 50
 _HEADINGS = {"UNUSED H": "Unused", "CHARGE": "charge"}
@@ -44,7 +45,7 @@ class UsageRow(NamedTuple):
 
 
 class UsageTable(NamedTuple):
-    """The rows with the most unused hours, then those with the most hours."""
+    """The rows with the most unused hours, then those with the most hours. Days are in order."""
 
     rows: list[UsageRow]
     omitted_count: int
@@ -72,6 +73,8 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "by_user": _table(scene, report),
         "by_account": _table(scene, scene.document_of("account", REPORT)),
         "by_job": _table(scene, scene.document_of("job", REPORT)),
+        "by_day": _table(scene, scene.document_of("day", REPORT)),
+        "whole_nodes": whole_nodes(report) if report else None,
         "warnings": list(dict.fromkeys(warnings))[:_ROWS_MAX],
         "notes": list(usage_notes(report, _HEADINGS)) if report else [],
     }
@@ -88,7 +91,9 @@ def _table(scene: Scene, report: UsageReport | None) -> UsageTable:
     def rank(row: ReportRow) -> tuple[bool, float, float]:
         return row["kind"] in _NOT_HELD, -(row.get("unused_gpu_hours") or 0.0), -row["gpu_hours"]
 
-    rows = sorted(report["rows"] if report else (), key=rank)
+    rows = report["rows"] if report else []
+    if report and report["by"] != "day":
+        rows = sorted(rows, key=rank)
     shown = []
     for row in rows[:_ROWS_MAX]:
         name, _, short_id, user = row_labels(row)

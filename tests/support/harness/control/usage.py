@@ -7,10 +7,11 @@ import trio
 from cluster.base.ids import NodeId
 from esnode.agent.api.routes.report import ReportApi
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.insights.accounting.collector import USAGE, collect_report
+from esnode.insights.accounting.collector import collect_report
 from esnode.insights.accounting.meter import MeterContext
 from esnode.insights.accounting.recorder import UsageRecorder
 from esnode.insights.accounting.store import UsageStore
+from esnode.insights.accounting.survey import USAGE
 from esnode.insights.accounting.usage import Bucket, Consumer, Rates, Usage, UsageQuery
 from esnode.jobs.inventory.workloads import list_workloads
 from esnode.model.readings.gpu import GpuIdentity, GpuReading

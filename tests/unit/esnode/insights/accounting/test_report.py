@@ -13,8 +13,9 @@ from cluster.base.errors import PeerFault
 from esnode.agent.api.routes.report import ReportApi
 from esnode.cli import cli
 from esnode.insights.accounting import collector
-from esnode.insights.accounting.collector import USAGE, ReportTooLarge, collect_report
+from esnode.insights.accounting.collector import ReportTooLarge, collect_report
 from esnode.insights.accounting.store import PAGE_ROWS
+from esnode.insights.accounting.survey import USAGE
 from esnode.insights.accounting.usage import UsageQuery
 from tests.support.builders.calls import answered
 from tests.support.fakes.agent_api import fake_agent
