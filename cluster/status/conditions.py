@@ -24,6 +24,7 @@ class ConditionKind(StrEnum):
     """The values are a stable interface: they are gossiped, and are metric labels."""
 
     GPU_FAULT = "gpu_fault"
+    GPU_MISSING = "gpu_missing"
     DRIVER_MISMATCH = "driver_mismatch"
     FABRIC_NOT_READY = "fabric_not_ready"
     SUPPLY_FAULT = "supply_fault"
@@ -166,6 +167,9 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.POWER_QUARANTINED: KindTraits(
         _CRITICAL, "The node's power ledger is quarantined", is_cluster_warning=True
     ),
+    _K.GPU_MISSING: KindTraits(
+        _WARNING, "A GPU is missing", is_cluster_warning=True, event_kind="gpu"
+    ),
     _K.POWER_FALLBACK: KindTraits(
         _WARNING, "A feed is not known to work: fallback in force", is_cluster_warning=True
     ),
@@ -306,6 +310,8 @@ KIND_TRAITS: dict[str, KindTraits] = {
 GATE_CLOSED_PREFIX = "The power gate is closed: "
 """Precedes the gate's reason in the message of `POWER_GATE_CLOSED`."""
 GPU_DRAIN_KINDS = (_K.GPU_DRAINING, _K.GPU_DRAINED)
+SHARED_VOLUME_PREFIX = "volume:"
+"""Begins the subject of `RESOURCE_LOW` for a network file system, which other nodes mount too."""
 _CONTROLLER_KINDS = (_K.CONTROLLER_FAILING, _K.OBSERVE, _K.RATE_LIMITED)
 
 

@@ -185,6 +185,63 @@ tests:
         eval_time: 10m
         exp_samples: [{value: 1, labels: '{}'}]
 
+  - name: a failed node is named, but not a stopped one, nor those that an isolated node misses
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{job="esnode",instance="n1",cluster_id="a",cluster="lab",rack="r01"}', values: 1x10}
+      - {series: 'esnode_cluster_info{job="esnode",instance="n2",cluster_id="a",cluster="lab",rack="r02"}', values: 1x10}
+      - {series: 'esnode_cluster_info{job="esnode",instance="n3",cluster_id="a",cluster="lab",rack="r02"}', values: 1x10}
+      - {series: 'esnode_cluster_members{job="esnode",instance="n1",state="failed"}', values: 3x10}
+      - {series: 'esnode_cluster_stopped_rack_peers{job="esnode",instance="n1"}', values: 1x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n1",member="isolated"}', values: 1x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n2",member="isolated"}', values: 1x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n1",member="dead"}', values: 1x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n2",member="dead"}', values: 1x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n1",member="stopped"}', values: 0x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n2",member="stopped"}', values: 1x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n3",member="stopped"}', values: 1x10}
+      - {series: 'esnode_cluster_member_failed{job="esnode",instance="n3",member="healthy"}', values: 1x10}
+    alert_rule_test:
+      - alertname: EsnodeNodeFailed
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster_id: a, cluster: lab}
+            exp_annotations:
+              summary: "Failed nodes in cluster lab: 2. Not responding: dead, isolated"
+              runbook: Check the node's power, its agent and the cluster port. `esnode cluster status` lists every failed node.
+
+  - name: a hot GPU is named by its index, if that is known
+    interval: 1m
+    input_series:
+      - {series: 'esnode_gpu_temperature_margin_celsius{instance="n1",uuid="GPU-a"}', values: 0x10}
+      - {series: 'esnode_gpu_temperature_margin_celsius{instance="n1",uuid="GPU-b"}', values: 0x10}
+      - {series: 'esnode_gpu_info{instance="n1",uuid="GPU-a",index="3"}', values: 1x10}
+    alert_rule_test:
+      - alertname: EsnodeGpuOverheating
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, uuid: GPU-a}
+            exp_annotations:
+              summary: GPU 3 (GPU-a) on n1 is overheating.
+              runbook: &cooling Check fans and inlet temperature with `esnode status`. In a cluster, move jobs with `esnode cluster drain NODE`.
+          - exp_labels: {severity: warning, instance: n1, uuid: GPU-b}
+            exp_annotations:
+              summary: GPU-b on n1 is overheating.
+              runbook: *cooling
+
+  - name: a volume that several nodes share makes one alert, and a local disk one for each node
+    interval: 1m
+    input_series:
+      - {series: 'esnode_node_condition{job="esnode",instance="n1",kind="resource_low",subject="volume:nas:/home"}', values: 1x5}
+      - {series: 'esnode_node_condition{job="esnode",instance="n2",kind="resource_low",subject="volume:nas:/home"}', values: 1x5}
+      - {series: 'esnode_node_condition{job="esnode",instance="n2",kind="resource_low",subject="/scratch"}', values: 1x5}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSharedVolumeLow",severity="warning",job="esnode",subject="volume:nas:/home"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeResourceLow",severity="warning",job="esnode",instance="n2",kind="resource_low",subject="/scratch"}'}
+
   - name: node alerts ignore a restart and a drain that makes progress
     interval: 1m
     input_series:
@@ -289,6 +346,7 @@ tests:
       - {series: 'esnode_node_condition{kind="alert_undelivered",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="service_unavailable",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="gpu_ecc",severity="warning"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="gpu_missing",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="resource_low",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="gpus_released",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="users_refused",severity="warning"}', values: 1x20}
@@ -319,6 +377,7 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeAlertsUndelivered",severity="warning",kind="alert_undelivered"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeServiceUnavailable",severity="warning",kind="service_unavailable"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuMemoryErrors",severity="warning",kind="gpu_ecc"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuMissing",severity="warning",kind="gpu_missing"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeResourceLow",severity="warning",kind="resource_low"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpusReleased",severity="warning",kind="gpus_released"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeUsersRefused",severity="warning",kind="users_refused"}'}

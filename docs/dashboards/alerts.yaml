@@ -160,8 +160,15 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Failed nodes in cluster {{ $labels.cluster }}: {{ $value }}."
-          runbook: Find the node with `esnode cluster status`. Check its power, its agent and the cluster port.
+          # An isolated node takes all others for failed, so a name needs half of the agents.
+          summary: >-
+            {{ $info := printf "esnode_cluster_info{cluster_id=%q}" $labels.cluster_id -}}
+            {{ $failed := printf "esnode_cluster_member_failed and on (job, instance) %s" $info -}}
+            {{ $names := printf "sum by (member) (%s) >= scalar(count(%s)) / 2 unless on (member) (%s) == 0" $failed $info $failed -}}
+            Failed nodes in cluster {{ $labels.cluster }}: {{ $value }}.
+            {{- range $position, $node := query $names | sortByLabel "member" }}
+            {{- if $position }},{{ else }} Not responding:{{ end }} {{ $node | label "member" }}{{ end }}
+          runbook: Check the node's power, its agent and the cluster port. `esnode cluster status` lists every failed node.
 
       - alert: EsnodeAgentDown
         expr: up{job=~"esnode.*"} == 0
@@ -214,7 +221,10 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.uuid }} on {{ $labels.instance }} is overheating."
+          summary: >-
+            {{ with printf "esnode_gpu_info{instance=%q,uuid=%q}" $labels.instance $labels.uuid | query -}}
+            GPU {{ . | first | label "index" }} ({{ $labels.uuid }}){{ else }}{{ $labels.uuid }}{{ end }}
+            on {{ $labels.instance }} is overheating.
           runbook: Check fans and inlet temperature with `esnode status`. In a cluster, move jobs with `esnode cluster drain NODE`.
 
       - alert: EsnodeGpuFatalXid
@@ -288,12 +298,21 @@ groups:
           runbook: Run `esnode power status` and `esnode diagnostics` on the node.
 
       - alert: EsnodeResourceLow
-        expr: esnode_node_condition{kind="resource_low"} == 1
+        expr: esnode_node_condition{kind="resource_low",subject!~"volume:.*"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is running out of disk space, inodes, memory or processes."
           runbook: "`esnode status` on the node names the largest jobs. `esnode job cancel --delete-files JOB` frees a job's files."
+
+      - alert: EsnodeSharedVolumeLow
+        # Every node with a job on the volume reports it.
+        expr: max by (job, subject) (esnode_node_condition{kind="resource_low",subject=~"volume:.*"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} is running out of space or inodes, and jobs work there."
+          runbook: Free space on that volume, or enlarge it. `esnode cluster alerts` gives its mount point.
 
       - alert: EsnodeGpusReleased
         expr: esnode_node_condition{kind="gpus_released"} == 1
@@ -333,6 +352,14 @@ groups:
         annotations:
           summary: "The currents of a PDU in {{ $labels.subject }} contradict the stated wiring."
           runbook: Run `esnode cluster alerts`, which names the circuit. Move the wrong cord, or correct the site file.
+
+      - alert: EsnodeGpuMissing
+        expr: esnode_node_condition{kind="gpu_missing"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} of {{ $labels.instance }} is missing."
+          runbook: "`esnode status` on the node names the GPU's slot. If the GPU was removed on purpose, run `esnode node accept-gpus` there."
 
       - alert: EsnodeDriverMismatch
         expr: esnode_node_condition{kind="driver_mismatch"} == 1

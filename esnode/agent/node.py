@@ -330,6 +330,8 @@ class Node:
         out_of_service = frozenset[str]()
         with self._supervisor.guard("conditions"):
             out_of_service = self._components.gpu_drains.out_of_service()
+        with self._supervisor.guard("expected-gpus"):
+            reading = self._components.expected_gpus.with_expectations(reading)
         tick = self._pipeline.tick(reading, now=now, out_of_service=out_of_service)
         for change in tick.changes:
             log_state_change(change)

@@ -82,7 +82,7 @@ SUMMARIES = {
     "gpus": "List the GPUs of all nodes, with draw, cap and job.",
     "jobs": "List the jobs of all nodes, with watts and speed.",
     "logs": "Print a job's output, from any node.",
-    "node": "Inspect this machine, even while its agent is down.",
+    "node": "Inspect this machine, or accept the removal of a GPU.",
     "events": "Inspect and resolve this node's GPU and kernel faults.",
     "history": "Chart or export the recent values of a metric.",
     "aiops": "Explain GPU slowdowns and show failure risk.",

@@ -1,10 +1,10 @@
-"""`esnode node overview`: inspect this machine without the agent."""
+"""`esnode node`: inspect this machine without the agent, and accept a change of its GPUs."""
 
 import json
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,14 @@ from esnode.base.clock import monotonic_seconds
 from esnode.cli.shared.context import EXIT_DEGRADED, client_config, wants_color
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.interrupts import until_interrupted
-from esnode.cli.shared.options import folder_of_agent
+from esnode.cli.shared.options import (
+    confirm,
+    exits_on_error,
+    folder_of_agent,
+    note,
+    with_socket,
+    with_yes,
+)
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.model.documents.overview import NodeOverview
 from esnode.views.text.cluster_text import colored, plain
@@ -62,10 +69,11 @@ def overview_reader(
 
 @click.group(cls=CommandGroup)
 def node() -> None:
-    """Inspect this machine, even while its agent is down.
+    """Inspect this machine, or accept the removal of a GPU.
 
     \b
     esnode node overview
+    esnode node accept-gpus
     """
 
 
@@ -107,6 +115,46 @@ def overview(ctx: click.Context, /, *, as_json: bool, watch: bool, **options: An
             if not watch:
                 sys.exit(EXIT_DEGRADED if document["needs_attention"] else 0)
             time.sleep(max(0.0, next_refresh_at - monotonic_seconds()))
+
+
+@node.command("accept-gpus")
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="Only show what would change.")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.gpu_acceptance/1).")
+@with_yes
+@with_socket
+@click.pass_context
+@exits_on_error
+def accept_gpus(
+    ctx: click.Context, /, *, is_dry_run: bool, as_json: bool, is_sure: bool, **options: Any
+) -> None:
+    """Accept that GPUs were removed from this node on purpose.
+
+    The agent remembers the node's GPUs, and warns if one is missing. This command makes it expect
+    only the GPUs that the node has now, so a later loss is noticed again. Under a power budget, it
+    also lets jobs start with fewer GPUs. A replaced or added GPU needs no command.
+
+    \b
+    esnode node accept-gpus
+    esnode node accept-gpus --socket ssh://gpu-07 --yes
+
+    Exit codes: 0 accepted or nothing to accept, 1 refused, or a GPU is still in the machine but
+    cannot be opened, 2 usage error, 3 agent unreachable, 4 permission denied.
+    """
+    from esnode.cli.shared.plans import open_operator
+
+    operator = open_operator(ctx, options)
+    plan = operator.plan_gpu_acceptance()
+    (note if as_json else echo)(str(plan))
+    document: Mapping[str, object] = plan.preview
+    if plan.steps and not is_dry_run:
+        confirm("Accept the node's present GPUs?", is_sure=is_sure)
+        document = operator.apply(plan).document
+        if not as_json:
+            echo("Accepted. The node now expects only the GPUs that it has.")
+    if as_json:
+        echo(json.dumps(document, indent=2))
+    if document["lost_gpus"]:
+        ctx.exit(EXIT_DEGRADED)
 
 
 def _attention(document: NodeOverview) -> str:

@@ -313,8 +313,9 @@ def _gpu_failure_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
     if not driver:
         return
     already_listed = {f"gpu:{gpu['gpu']}" for gpu in down.values()}
+    conditions = " ".join(condition["text"] for condition in document.get("conditions", ()))
     for lost in driver.get("lost", ()):
-        if lost["what"] not in already_listed:
+        if lost["what"] not in already_listed and lost["reason"] not in conditions:
             yield paint(f"! {lost['what']}: {lost['reason']}", "red")
     for entry in driver.get("absent", ()):
         if entry["what"].startswith("visible_devices:"):

@@ -20,6 +20,7 @@ def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     for problem in detected_problems(snapshot):
         if problem.is_confirmed:
             yield problem.condition
+    yield from _missing_gpus(snapshot)
     if ipmi := snapshot.ipmi:
         states = dict.fromkeys(ipmi.missing_supplies, "no supply")
         for supply in ipmi.supplies:
@@ -32,6 +33,18 @@ def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
         yield Condition.of(ConditionKind.HARDWARE_FAULT, text, subject)
     for subject, text in _wear(snapshot):
         yield Condition.of(ConditionKind.HARDWARE_WEAR, text, subject)
+
+
+def _missing_gpus(snapshot: Snapshot) -> Iterator[Condition]:
+    kind = ConditionKind.GPU_MISSING
+    ignored = snapshot.ignored
+    for gpu in snapshot.missing_gpus:
+        if not gpu.lost_name:
+            text = f"{gpu.text}; if it was removed on purpose, run `esnode node accept-gpus`"
+            yield Condition.of(kind, text, gpu.subject)
+        # An entry for `failed_source` that hid this GPU's loss still does so after a restart.
+        elif ignored.is_notice(kind, gpu.subject) or not ignored.covers_lost_gpu(gpu.lost_name):
+            yield Condition.of(kind, gpu.text, gpu.subject)
 
 
 def braked_gpus(snapshot: Snapshot) -> list[str]:

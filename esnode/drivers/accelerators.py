@@ -58,6 +58,12 @@ class AcceleratorScanner:
                 absences.append(Absence(what=what, reason=_reason(address, event)))
         return tuple(absences)
 
+    def kernel_drivers(self) -> dict[str, str] | None:
+        """Return each accelerator's driver, or "", by address; None if the bus cannot be read."""
+        if isinstance(list_folder(f"{self._sysfs}/bus/pci/devices"), Unreadable):
+            return None
+        return {address: event.get("driver", "") for address, (_, event) in self._scan(())}
+
     def _scan(self, gpus: Iterable[GpuIdentity]) -> list[tuple[str, tuple[str, dict[str, str]]]]:
         """Return the sysfs directory and uevent of each unlisted accelerator, by address."""
         listed = [(gpu.pci_bus_id or "").lower() for gpu in gpus]

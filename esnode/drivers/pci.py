@@ -15,10 +15,15 @@ _GENERATIONS = {"2.5": 1, "5.0": 2, "8.0": 3, "16.0": 4, "32.0": 5, "64.0": 6}
 """PCIe generation by link speed in GT/s."""
 
 
-def device_folder(sysfs: Path, pci_bus_id: str) -> Path:
-    """Return the device's sysfs directory, normalizing the PCI domain's width."""
+def sysfs_address(pci_bus_id: str) -> str:
+    """Return a PCI address as sysfs writes it. NVML writes a wider domain."""
     domain, _, rest = pci_bus_id.lower().partition(":")
-    return sysfs / "bus/pci/devices" / f"{int(domain, 16):04x}:{rest}"
+    return f"{domain.lstrip('0'):0>4}:{rest}"
+
+
+def device_folder(sysfs: Path, pci_bus_id: str) -> Path:
+    """Return the device's sysfs directory."""
+    return sysfs / "bus/pci/devices" / sysfs_address(pci_bus_id)
 
 
 def read_errors(folder: Path) -> tuple[PcieErrors, ...]:

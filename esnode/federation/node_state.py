@@ -76,7 +76,12 @@ def _gpu(state: GpuState) -> GpuDigest:
 
 def _gpu_count(snapshot: Snapshot) -> int | None:
     inventory = snapshot.gpu_inventory
-    return None if inventory is None else max(inventory.found_count, len(snapshot.gpus))
+    if inventory is None:
+        return None
+    found_count = max(inventory.found_count, len(snapshot.gpus))
+    uncounted = sum(not gpu.lost_name for gpu in snapshot.missing_gpus)
+    # Peers take a node that counts GPUs but has no draw for unreadable, which could lower caps.
+    return None if uncounted and not found_count else found_count + uncounted
 
 
 def _is_busy(gpu: GpuDigest) -> bool:

@@ -9,7 +9,7 @@ A node is *withdrawn* once an operator has removed or revoked it.
 import random
 import secrets
 import socket
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
@@ -32,7 +32,7 @@ from cluster.identity.operator_records import read_signed_record
 from cluster.identity.tokens import parse_token
 from cluster.node import lifecycle
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
-from cluster.status.conditions import ConditionKind
+from cluster.status.conditions import Condition, ConditionKind
 from cluster.status.model import NodeState, RackBudgetSummary
 from cluster.status.summary_pace import CHECK_SECONDS, SummaryPace, is_paced
 from cluster.status.wire import encode_node_state, encode_rack_state
@@ -175,6 +175,12 @@ class ClusterService:
         """Say why this member is out of its cluster, while its start is retried."""
         is_retrying = self.error_code == UNAVAILABLE
         return f"The node is out of its cluster: {self.error}" if is_retrying else ""
+
+    def conditions(self) -> Iterator[Condition]:
+        """Warn if an operator has removed or revoked this node, because no peer reports it."""
+        if self.error_code == "withdrawn":
+            message = f"The node is out of its cluster: {self.error}"
+            yield Condition.of(ConditionKind.CLUSTER_FAULT, message, "removed")
 
     def _note_start(self) -> None:
         """A member whose identity is still to be read must not say that it is in no cluster."""

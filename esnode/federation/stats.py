@@ -2,7 +2,7 @@
 
 import statistics
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from cluster.base.members import MemberState
@@ -15,6 +15,8 @@ from esnode.telemetry.metrics.model import ClusterStats, Sample
 if TYPE_CHECKING:
     from cluster.gossip.view import MemberView
     from cluster.node.host import ClusterHost
+
+_FAILED_NAMES_MAX = 10
 
 
 def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
@@ -30,6 +32,7 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
         for member, _ in statuses
         if (seconds := member.round_trips.mean_seconds) is not None
     ]
+    stopped = [member.name for member in host.rack_peers() if _is_stopped(member)]
     return ClusterStats(
         identity=(
             host.keys.authority.name,
@@ -39,7 +42,10 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
             identity.rack,
         ),
         members=_members(Counter(status for _, status in statuses)),
-        stopped_rack_peers=sum(map(_is_stopped, host.rack_peers())),
+        failed_members=failed_members(
+            (member.name for member, status in statuses if status is MemberState.FAILED), stopped
+        ),
+        stopped_rack_peers=len(stopped),
         is_isolated=gossip.is_isolated,
         epoch=gossip.version.epoch,
         health_score=gossip.health_score,
@@ -71,6 +77,15 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
             *_labelled(host.stream_client.exchanges_total, "caller"),
             *_labelled(host.stream_server.requests_total, "called"),
         ),
+    )
+
+
+def failed_members(failed: Iterable[str], stopped: Collection[str]) -> tuple[Sample, ...]:
+    """Name only a few, or a large outage would add the square of its size to Prometheus."""
+    crashed = sorted(set(failed).difference(stopped))[:_FAILED_NAMES_MAX]
+    return (
+        *(((name,), 1) for name in crashed),
+        *(((name,), 0) for name in sorted(set(stopped))[:_FAILED_NAMES_MAX]),
     )
 
 

@@ -16,7 +16,12 @@ from datetime import datetime
 from typing import Any
 
 from cluster.base.members import PRESUMED_UP_STATES, RESPONDING_STATES
-from cluster.status.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
+from cluster.status.conditions import (
+    KIND_TRAITS,
+    SHARED_VOLUME_PREFIX,
+    ConditionDocument,
+    ConditionKind,
+)
 from esnode.base.clock import monotonic_seconds
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.model.codes import WarningCode, warning_code_of
@@ -67,6 +72,7 @@ _OVERLOAD_CODES = (
 
 _STATUS = "Run `esnode status` on {node}."
 _POWER = "Run `esnode power status --rack {rack}`."
+_SHARED_VOLUME_STEP = "Free space on that volume, or enlarge it. Jobs of several nodes may use it."
 _DRAIN = "`esnode cluster drain {node}`"
 _DOMAIN = "`esnode power status {node}` shows each node and the cause."
 """The alert of a row or another power domain has the domain's ID as its node."""
@@ -122,6 +128,8 @@ NEXT_STEPS = {
     "power-shortage": "`esnode power explain {node}` names the budget or peak that limits the "
     "node; `esnode power capacity` for that rack or row shows what a larger one would gain.",
     "gpu-fault": f"Run {_DRAIN}. `esnode status` on the node names the remedy.",
+    "gpu-missing": "Read `esnode events` on {node}, then power-cycle it or reseat the GPU. If the "
+    "GPU was removed on purpose, run `esnode node accept-gpus` there.",
     "driver-mismatch": f"Run {_DRAIN}, then reboot it. Until then keep its agent running: a new "
     "one could not set power limits.",
     "fabric-not-ready": "Run `systemctl status nvidia-fabricmanager` on {node}; its version must "
@@ -276,6 +284,7 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
         # is unmet conditions, which differ only in their message.
         is_rack = bool(alert["rack"] and not alert["node"])
         is_once = is_rack and alert["code"] != WarningCode.RACK_CONDITION_UNMET
+        is_once = is_once or alert["subject"].startswith(SHARED_VOLUME_PREFIX)
         key = alert["code"], alert["node"], alert["rack"], alert["subject"]
         unique.setdefault(key if is_once else (*key, alert["message"]), alert)
     return _without_implied(list(unique.values()))
@@ -322,15 +331,23 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
     for condition in node.get("conditions") or ():
         kind = condition["kind"]
         since = condition["since_unix_seconds"]
-        if kind not in _COVERED_KINDS and condition["flag"] != OBSERVING_FLAG:
+        age = None if since is None else max(0.0, now - since)
+        subject = condition["subject"]
+        if kind == _K.RESOURCE_LOW and subject.startswith(SHARED_VOLUME_PREFIX):
+            # Without a place, the alert stays the same whichever nodes' jobs use the volume.
+            code = warning_code_of(kind)
+            text = condition["message"]
+            alert = make_alert(condition["severity"], code, None, None, subject, text, age)
+            yield alert | {"next_step": _SHARED_VOLUME_STEP}
+        elif kind not in _COVERED_KINDS and condition["flag"] != OBSERVING_FLAG:
             alert = make_alert(
                 condition["severity"],
                 warning_code_of(kind),
                 None if kind in _RACK_KINDS else node["name"],
                 node["rack"],
-                condition["subject"],
+                subject,
                 KIND_TRAITS[kind].summary if kind in ROUTINE_KINDS else condition["message"],
-                None if since is None else max(0.0, now - since),
+                age,
             )
             if _can_ignore(node, condition):
                 alert["can_be_ignored"] = True

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from esnode.sdk.curtailment.freeze import FreezePlan
     from esnode.sdk.curtailment.limits import LimitCancellationPlan, LimitPlan
     from esnode.sdk.documents import JobStatus
+    from esnode.sdk.gpu_acceptance import GpuAcceptancePlan
     from esnode.sdk.jobs.drains import DrainPlan
     from esnode.sdk.jobs.job_batches import JobBatchPlan
     from esnode.sdk.jobs.job_control import JobPlan, ResumePlan, StopPlan
@@ -450,6 +451,17 @@ class Operator:
         from esnode.sdk.cluster.rates import plan_rates
 
         return plan_rates(self._session, values)
+
+    @translated()
+    def plan_gpu_acceptance(self) -> "GpuAcceptancePlan":
+        """Plan to accept that GPUs were removed from the connected agent's node. Needs no key.
+
+        Raises:
+            Rejected: the node's driver does not list its GPUs now.
+        """
+        from esnode.sdk.gpu_acceptance import plan_gpu_acceptance
+
+        return plan_gpu_acceptance(self._session)
 
     @translated()
     def plan_freeze(self, *, reason: str, rack: str | None = None) -> "FreezePlan":

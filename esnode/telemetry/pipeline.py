@@ -11,6 +11,7 @@ into one snapshot.
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
+from esnode.model.readings.expected_gpus import GpuExpectations
 from esnode.model.readings.ignoring.drained_gpus import drained_faults
 from esnode.model.readings.ignoring.entries import IgnoredConditions
 from esnode.model.readings.power import IpmiReading
@@ -27,6 +28,7 @@ from esnode.telemetry.derive.work import CgroupDeriver
 from esnode.telemetry.fabric_start import FabricStartTracker
 from esnode.telemetry.gpu_problems import with_pending_recovery
 from esnode.telemetry.lasting_flags import LastingFlags
+from esnode.telemetry.missing_gpus import MissingGpuTracker, absent_gpus, gpu_listing
 
 PERSISTENCE_OFF = (
     "whenever no process has this GPU open, the driver forgets its power limit and must "
@@ -49,6 +51,7 @@ class PipelineSettings:
     """Number of top cgroups and processes to report."""
     tags: tuple[tuple[str, str], ...] = ()
     ignore_conditions: tuple[str, ...] = ()
+    gpu_visible_devices: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,6 +91,7 @@ class TelemetryPipeline:
         self._work = CgroupDeriver()
         self._lasting = LastingFlags()
         self._fabric_start = FabricStartTracker()
+        self._missing_gpus = MissingGpuTracker()
         self._sequence = 0
         self._source_states: dict[str, SourceStatus] = {}
         self._flags: dict[tuple[str, str], DegradationFlag] = {}
@@ -134,9 +138,15 @@ class TelemetryPipeline:
         )
         units = reading.units.fresh(now) if reading.units else None
         faults = with_pending_recovery(reading.faults, gpus)
+        inventory = reading.gpu.fresh(now) if reading.gpu else None
+        expectations = reading.gpu_expectations or GpuExpectations()
+        absent = absent_gpus(expectations, gpu_listing(reading.sources), inventory, gpus)
+        missing = self._missing_gpus.update(absent, inventory, settings.gpu_visible_devices, now)
+        indices = [(gpu.uuid, gpu.index) for gpu in gpus if gpu.index is not None]
+        indices += [(gpu.expected.uuid, gpu.expected.index) for gpu in absent if gpu.expected]
         ignored = IgnoredConditions(
             entries=settings.ignore_conditions,
-            gpu_indices=tuple((gpu.uuid, gpu.index) for gpu in gpus if gpu.index is not None),
+            gpu_indices=tuple(indices),
             drained_faults=drained_faults(out_of_service, gpus, faults),
         )
         health = diagnose(rates, gpus, settings.thresholds, faults, ignored=ignored)
@@ -170,8 +180,9 @@ class TelemetryPipeline:
             clock=self._clock.derive(reading.clock, now=now),
             work=self._work.derive(reading, power, count_max=settings.work_count, now=now),
             gpu_jobs=derive_gpu_jobs(reading, gpus, now=now),
-            gpu_inventory=reading.gpu.fresh(now) if reading.gpu else None,
+            gpu_inventory=inventory,
             gpus=gpus,
+            missing_gpus=missing,
             faults=faults,
             app=app,
             health=_without_ignored(self._lasting.update(health, now), ignored),

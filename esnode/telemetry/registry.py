@@ -443,4 +443,5 @@ def settings_of(config: Config) -> PipelineSettings:
         work_count=config.work_count,
         tags=config.tags,
         ignore_conditions=config.ignore_conditions,
+        gpu_visible_devices=config.gpu_visible_devices,
     )

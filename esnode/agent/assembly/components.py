@@ -7,6 +7,7 @@ the manager of this node's jobs. A job's *own limit* is a GPU power limit that t
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId
@@ -20,6 +21,7 @@ from esnode.agent.assembly.meter_settings import node_meter_settings
 from esnode.agent.assembly.migration import make_migration_service
 from esnode.agent.assembly.power import make_power_controller
 from esnode.agent.assembly.workloads import make_local_controllers, make_workloads
+from esnode.agent.expected_gpus import ExpectedGpus
 from esnode.agent.insights import Insights
 from esnode.agent.supervisor import Supervisor
 from esnode.base.clock import boottime_seconds, unix_seconds
@@ -115,6 +117,8 @@ class Components:
         self.hardware_events = make_events(
             config, self.hardware, self.state_folder, self.power, self.emitter("gpu")
         )
+        sysfs = None if self.hardware.is_simulated else Path(config.sysfs_path)
+        self.expected_gpus = ExpectedGpus(self.state_folder, self.power.read_boot_id, sysfs)
         self.cluster = ClusterService(
             state_folder=self.state_folder,
             config=config,

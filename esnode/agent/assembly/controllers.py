@@ -54,6 +54,7 @@ def make_controllers(
             run=components.cluster.run,
             observe=lambda snapshot: components.cluster.publish(partial(own_state, snapshot)),
             status=lambda: cluster_stats(components.cluster),
+            conditions=components.cluster.conditions,
             problem=components.cluster.start_problem,
         ),
         "configuration": advisory(run=keeper.run, problem=keeper.problem),
@@ -116,6 +117,7 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
     migration = components.migration
     usage = components.usage_recorder
     limit_recorder = components.limit_recorder
+    expected_gpus = components.expected_gpus
     speeds = SpeedMonitor(work.inventory, migration.scheduler.curves, components.state_folder)
     clocks = ClockCheck(
         ClusterPeers(components.cluster, components.state_folder),
@@ -144,6 +146,7 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
         "hardware": advisory(
             run=declines.run, observe=declines.observe, conditions=declines.conditions
         ),
+        "expected-gpus": advisory(run=expected_gpus.run, observe=expected_gpus.observe),
         "folders": advisory(run=partial(watch_folders, work.journal), conditions=folder_conditions),
         "job-speeds": advisory(run=speeds.run, observe=speeds.observe),
         "resources": advisory(

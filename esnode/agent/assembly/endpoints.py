@@ -6,6 +6,7 @@ from typing import Any
 from esnode.agent.api.endpoints import Endpoints
 from esnode.agent.api.names.audience import Audience
 from esnode.agent.api.publisher import SnapshotPublisher
+from esnode.agent.api.routes.expected_gpus import add_gpu_acceptance
 from esnode.agent.api.routes.power_limits import add_limit_routes
 from esnode.agent.api.web import App
 from esnode.agent.assembly.components import Components
@@ -25,6 +26,10 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
         app.serve(USAGE_COPIES)(components.report_api.get_copies)
         add_limit_routes(app, components.cluster, components.limit_recorder)
 
+    def add_controls(app: App) -> None:
+        components.insights.add_controls(app)
+        add_gpu_acceptance(app, components.expected_gpus, components.power.deps.ledger_store)
+
     _register_control_status_sections(components)
     endpoints = Endpoints(
         snapshots=components.snapshots,
@@ -40,7 +45,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
         scheduler=components.scheduler,
         calibrator=components.calibrator,
         add_views=add_views,
-        add_controls=components.insights.add_controls,
+        add_controls=add_controls,
         releasing=GpuReleaseManager(
             components.hardware.access,
             components.state_folder,

@@ -11,8 +11,10 @@ import trio
 
 from cluster.base import system
 from cluster.base.reserve import reserve_of
+from cluster.base.rows import printable
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.agent.resources.directory_usage import DirectoryUsage, measure_all
+from esnode.agent.resources.working_disks import WorkingDisks, subject_of
 from esnode.base.beat import next_snapshot
 from esnode.base.clock import monotonic_seconds
 from esnode.jobs.manager import WorkloadManager
@@ -20,6 +22,7 @@ from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.process import resource_limits
+from esnode.model.readings.host import FilesystemReading
 from esnode.model.readings.snapshot import Snapshot
 
 POLL_SECONDS = 2.0
@@ -45,13 +48,18 @@ class _JobUse(NamedTuple):
 
 
 class ResourceMonitor:
-    """Reports one `resource_low` condition for each of disk, inodes, memory and processes."""
+    """Reports one `resource_low` condition for each of disk, inodes, memory and processes.
+
+    Disk and inodes are those of the state disk. Each other disk of a running job has one more.
+    """
 
     def __init__(self, work: WorkloadManager, state_folder: Path) -> None:
         self._work = work
         self._state_folder = state_folder
         self._memory: tuple[int, int] | None = None
         """Available and total bytes."""
+        self._filesystems: tuple[FilesystemReading, ...] = ()
+        self._working_disks = WorkingDisks(state_folder)
         self._messages: dict[str, str] = {}
         """By resource."""
         self._usages: dict[Path, DirectoryUsage] = {}
@@ -59,7 +67,8 @@ class ResourceMonitor:
         self._limiter = trio.CapacityLimiter(1)
 
     def observe(self, snapshot: Snapshot) -> None:
-        """Note the node's memory."""
+        """Note the node's memory and file systems."""
+        self._filesystems = snapshot.filesystems
         memory = snapshot.memory
         if memory is None or memory.usable_bytes is None or memory.total_bytes is None:
             self._memory = None
@@ -78,7 +87,7 @@ class ResourceMonitor:
         while True:
             jobs = tuple(self._work.job_table)
             pids = {job.id: self._work.pids_of(job.id) for job in jobs if job.is_live}
-            self._messages = await trio.to_thread.run_sync(
+            messages = await trio.to_thread.run_sync(
                 self._check,
                 jobs,
                 pids,
@@ -86,7 +95,37 @@ class ResourceMonitor:
                 abandon_on_cancel=True,
                 limiter=self._limiter,
             )
+            self._messages = messages | await self._check_working_disks(jobs)
             await next_snapshot(POLL_SECONDS)
+
+    async def _check_working_disks(self, jobs: Sequence[Job]) -> dict[str, str]:
+        """Use telemetry's readings, and measure no job: a walk of a file server is too costly."""
+        live = [job for job in jobs if job.is_live]
+        filesystems = self._filesystems if live else ()
+        shortages = {
+            reading.mount: text for reading in filesystems if (text := self._shortage(reading))
+        }
+        if not shortages:
+            return {}
+        users = await self._working_disks.jobs_by_mount(live, [one.mount for one in filesystems])
+        return {
+            subject_of(mount): f"{printable(mount.mountpoint)} has {text} free. "
+            + _name_users(users[mount])
+            for mount, text in shortages.items()
+            if mount in users
+        }
+
+    def _shortage(self, reading: FilesystemReading) -> str:
+        """Say what is left of a writable file system, if that is little."""
+        if reading.mount.read_only:
+            return ""
+        subject = subject_of(reading.mount)
+        if self._is_low(subject, reading.available_bytes, reading.size_bytes, LOW_DISK_BYTES_MAX):
+            return f"{_size(reading.available_bytes)} of {_size(reading.size_bytes)}"
+        free, total = reading.inodes_free, reading.inodes_total
+        if free is not None and total and self._is_low(subject, free, total, LOW_INODES_MAX):
+            return f"{free:,} of {total:,} inodes"
+        return ""
 
     def _check(
         self, jobs: Sequence[Job], pids: Mapping[JobId, Sequence[int]], now_seconds: float
@@ -196,6 +235,12 @@ def _name_largest(uses: Iterable[_JobUse], used: int, format_amount: Callable[[i
         f"{'' if is_complete else 'at least '}{format_amount(amount)}"
         for job, amount, is_complete in named[:NAMED_JOBS_MAX]
     )
+
+
+def _name_users(jobs: Sequence[Job]) -> str:
+    names = [f"{job.name} ({job.id}) of {job.owner.user or job.owner.uid}" for job in jobs]
+    more = f"; and {len(names) - NAMED_JOBS_MAX} more" if len(names) > NAMED_JOBS_MAX else ""
+    return f"Jobs that work there: {'; '.join(names[:NAMED_JOBS_MAX])}{more}"
 
 
 def _size(size_bytes: int) -> str:

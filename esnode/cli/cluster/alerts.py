@@ -23,7 +23,7 @@ from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.sdk.alerts import read_alerts
 from esnode.sdk.base.errors import parsing_response
 from esnode.views.text.alert_advice import shared_ignore_advice
-from esnode.views.text.alerts import alert_place, alert_text
+from esnode.views.text.alerts import alert_place, alert_text, one_for_each_cause
 from esnode.views.text.cluster_text import Painter, cell_text, colored, plain
 from esnode.views.text.folding import RUNS_MAX, TROUBLED_MAX, generic
 
@@ -87,6 +87,7 @@ def alerts(ctx: click.Context, as_json: bool, severity: str, is_test: bool = Fal
 
 def render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) -> str:
     """Render one row for each group of equal alerts, and the counts by severity."""
+    listed = one_for_each_cause(listed)
     # In a long list, alerts that differ only in the name of their place count as equal.
     is_long = len(listed) > TROUBLED_MAX
     groups: dict[tuple[str, str, str], list[Alert]] = {}

@@ -16,7 +16,13 @@ from cluster.identity.chains import NodeIdentity, OperatorIdentity
 from cluster.identity.validity import Validity, certificate_status
 from cluster.power.domain_ids import rack_domain_id
 from cluster.power.freeze import Freeze
-from cluster.status.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from cluster.status.conditions import (
+    KIND_TRAITS,
+    SHARED_VOLUME_PREFIX,
+    Condition,
+    ConditionKind,
+    Severity,
+)
 from cluster.status.model import NodeState
 from cluster.status.unmet import UnmetKind, UnmetSummary
 from esnode.base.inputs.errors import shortened_list
@@ -376,6 +382,7 @@ def _condition_warnings(
 ) -> Iterator[ClusterWarning]:
     """Yield one warning per node and kind of condition, with the age of the oldest."""
     reported_for_rack = set()
+    reported_volumes = set()
     rack_kinds = (
         ConditionKind.POWER_BUDGET_EXCEEDED,
         ConditionKind.POWER_FALLBACK,
@@ -390,7 +397,13 @@ def _condition_warnings(
                 continue  # a local warning already
             if condition.flag == OBSERVING_FLAG:
                 continue  # the rack has one line for all its nodes
-            if _is_cluster_warning(condition):
+            if condition.subject.startswith(SHARED_VOLUME_PREFIX):
+                if condition.subject not in reported_volumes:  # other nodes may mount it too
+                    reported_volumes.add(condition.subject)
+                    since = condition.since_unix_seconds
+                    age = max(0.0, now_unix_seconds - since) if since else None
+                    yield _group_warning([condition], "cluster", row.state, age)
+            elif _is_cluster_warning(condition):
                 key = OVERHEATING if condition.kind == THERMAL_SLOWDOWN else condition.flag
                 groups.setdefault(key, []).append(condition)
         for group in groups.values():

@@ -24,7 +24,7 @@ async def watch_folders(journal: JobJournal) -> None:
     """Visit the running jobs' folders until cancelled, because nothing else may do so."""
     while True:
         specs = [job.spec for job in journal.table.held(*LIVE_PHASES) if job.spec]
-        for folder in sorted({folder for spec in specs for folder in _folders_of(spec)}):
+        for folder in sorted({folder for spec in specs for folder in folders_of(spec)}):
             with files_deadline(_POLL_SECONDS):
                 await check_user_files(reach, folder)
         await next_snapshot(_POLL_SECONDS)
@@ -43,11 +43,12 @@ def waiting_for_folders(job_table: JobTable) -> dict[JobId, str]:
         job.id: f"{printable(hung)} does not answer"
         for hung in hung_folders(HUNG_SECONDS)
         for job in job_table.held(Phase.QUEUED)
-        if job.spec and any(PurePath(path).is_relative_to(hung) for path in _folders_of(job.spec))
+        if job.spec and any(PurePath(path).is_relative_to(hung) for path in folders_of(job.spec))
     }
 
 
-def _folders_of(spec: JobSpec) -> list[str]:
+def folders_of(spec: JobSpec) -> list[str]:
+    """Return a job's working and checkpoint folders, unless they are in the state directory."""
     workdir = spec.workdir or caller_process(dict(spec.environment)).directory or ""
     paths = (workdir, os.path.join(workdir, spec.checkpoint_path))
     return [os.path.normpath(path) for path in paths if os.path.isabs(path)]

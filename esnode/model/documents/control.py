@@ -121,6 +121,24 @@ class GpuAccess(TypedDict):
     pid: int
 
 
+class AbsentGpu(TypedDict):
+    """A GPU that the node should have, but that the agent cannot read."""
+
+    uuid: str | None
+    message: str
+
+
+class GpuAcceptance(TypedDict):
+    """What `esnode node accept-gpus` would change, or has changed."""
+
+    schema: str
+    removed_gpus: list[AbsentGpu]
+    lost_gpus: list[AbsentGpu]
+    """The driver still counts these GPUs, so they stay expected."""
+    budget_gpu_count: int | None
+    """The number of GPUs that power control expects, if the node has fewer."""
+
+
 class AlertTestResult(TypedDict):
     """One receiver's answer to a test alert."""
 

@@ -65,6 +65,8 @@ class GpuInventory:
     library_version: str | None = None
     cuda_version: str | None = None
     gpus: tuple[GpuIdentity, ...] = ()
+    hidden: tuple[GpuIdentity, ...] = ()
+    """The accessible devices that `visible_devices` excludes from `gpus`."""
     lost: tuple[Absence, ...] = ()
     """Devices that the driver counts but cannot open (`what` is ``gpu:INDEX``)."""
     found_count: int = 0

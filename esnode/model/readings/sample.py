@@ -7,6 +7,7 @@ from typing import Literal
 from cluster.base.structs import dataclass
 from esnode.model.readings.app import AppReading
 from esnode.model.readings.events import GpuFault
+from esnode.model.readings.expected_gpus import GpuExpectations
 from esnode.model.readings.gpu import GpuInventory, GpuReading
 from esnode.model.readings.gpu_detail import GpuDetail
 from esnode.model.readings.hardware import ClockReading, HardwareReading, RdmaReading
@@ -109,3 +110,5 @@ class Reading:
     apps: Mapping[str, Sample[AppReading]] = field(default_factory=dict)
     faults: tuple[GpuFault, ...] = ()
     """Reported GPU faults that need a reset, reboot or repair."""
+    gpu_expectations: GpuExpectations | None = None
+    """None without a state directory, and until the agent has read its record there."""

@@ -9,6 +9,7 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.model.readings.app import AppReading
 from esnode.model.readings.events import GpuFault
+from esnode.model.readings.expected_gpus import MissingGpu
 from esnode.model.readings.fabric_start import FabricManagerStart
 from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.model.readings.gpu_detail import GpuDetail, GpuFabric
@@ -323,6 +324,8 @@ class Snapshot:
     gpu_jobs: GpuJobs = field(default_factory=GpuJobs)
     gpu_inventory: GpuInventory | None = None
     gpus: tuple[GpuState, ...] = ()
+    missing_gpus: tuple[MissingGpu, ...] = ()
+    """The GPUs that the node should have, but that are not even in `gpus`."""
     faults: tuple[GpuFault, ...] = ()
     """GPU faults that require operator action."""
     app: AppState = field(default_factory=AppState)

@@ -2,7 +2,7 @@
 
 from esnode.model.documents.agent import AgentSettings, Liveness, Readiness
 from esnode.model.documents.aiops import AiopsResults
-from esnode.model.documents.control import AlertTest, GpuAccess
+from esnode.model.documents.control import AlertTest, GpuAcceptance, GpuAccess
 from esnode.model.documents.gpu_events import GpuEventDetail, GpuEventList, ResolvedGpuEvents
 from esnode.model.documents.history import HistoryDocument
 from esnode.model.documents.status import NodeStatus
@@ -47,6 +47,17 @@ RESUME_GPUS = Route(
     GpuAccess,
     Role.NODE_OPERATOR,
     change="resumed GPU access",
+)
+ABSENT_GPUS = Route(
+    "GET /v1/control/gpus/absent", "esnode.gpu_acceptance/1", GpuAcceptance, Role.JOB_USER
+)
+ACCEPT_GPUS = Route(
+    "POST /v1/control/gpus/accept",
+    "esnode.gpu_acceptance/1",
+    GpuAcceptance,
+    Role.NODE_OPERATOR,
+    change="accepted the removal of",
+    adds_event=True,
 )
 TEST_ALERT = Route(
     "POST /v1/control/alerts/test",

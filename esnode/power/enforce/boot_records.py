@@ -93,16 +93,27 @@ def _set_flag_file(path: Path, is_set: bool) -> None:
             path.unlink()
 
 
+def read_gpu_count(folder: Path) -> int:
+    """Return the most GPUs that the node has had under a budget; 0 if none is recorded."""
+    try:
+        return int((folder / _COUNT_FILE).read_bytes())
+    except OSError, ValueError:
+        return 0
+
+
+def forget_gpu_count(folder: Path) -> None:
+    """Let the next discovery record the count anew. Raises `OSError`."""
+    (folder / _COUNT_FILE).unlink(missing_ok=True)
+
+
 def check_gpu_count(folder: Path, count: int, has_budget: bool) -> str:
     """Return an error if the node once had more GPUs under a budget; otherwise record the count."""
     path = folder / _COUNT_FILE
-    recorded = 0
-    with contextlib.suppress(OSError, ValueError):
-        recorded = int(path.read_bytes())
+    recorded = read_gpu_count(folder)
     if count < recorded:
         return (
             f"only {count} of this node's {recorded} GPUs were found: check the driver and "
-            f"`esnode events`. If GPUs were removed, delete {path}"
+            "`esnode events`. If GPUs were removed, run `esnode node accept-gpus`"
         )
     if has_budget and count > recorded:
         with contextlib.suppress(OSError):  # retried at the next discovery

@@ -26,12 +26,18 @@ def ephemeral_reason(folder: Path, mounts: Path = MOUNTS) -> str | None:
 
 
 def file_system_of(path: str, lines: list[str]) -> str | None:
-    """Return the file system type of a path, given the lines of mountinfo.
+    """Return the file system type of a path, given the lines of mountinfo."""
+    mount = mount_of(path, lines)
+    return mount[1] if mount else None
+
+
+def mount_of(path: str, lines: list[str]) -> tuple[str, str] | None:
+    """Return the mount point and the file system type of a path, given the lines of mountinfo.
 
     Source: proc_pid_mountinfo(5): fields 5 (mount point) and the first one after the hyphen.
     """
     longest = -1
-    file_system = None
+    mount = None
     for line in lines:
         fields = line.split(" ")
         if "-" not in fields[6:] or len(fields) < 10:
@@ -41,8 +47,8 @@ def file_system_of(path: str, lines: list[str]) -> str | None:
         is_above = path == mount_point or path.startswith(mount_point.rstrip("/") + "/")
         if is_above and len(mount_point) >= longest:  # a later mount hides an earlier one
             longest = len(mount_point)
-            file_system = kind
-    return file_system
+            mount = mount_point, kind
+    return mount
 
 
 def _unescape(text: str) -> str:

@@ -151,6 +151,7 @@ class GpuCollector:
             part=replace(
                 inventory,
                 gpus=tuple(gpu for gpu in selection.gpus if gpu.uuid in present),
+                hidden=tuple(gpu for gpu in inventory.gpus if gpu not in selection.gpus),
                 lost=lost,
                 absent=(*inventory.absent, *selection.absent, *unmonitored, *self._unlisted(known)),
                 has_nvswitches=self._has_nvswitches(),

@@ -40,6 +40,7 @@ class _Device:
     counter: CheckedEnergy | None = None
     last_uncorrected: int | None = None
     uncorrected_at: float | None = None
+    are_earlier_errors_checked: bool = False
     detail: GpuDetailDeriver = field(default_factory=GpuDetailDeriver)
 
 
@@ -65,9 +66,10 @@ class GpuDeriver:
             device = self._devices.setdefault(uuid, _Device())
             device.identity = identities.get(uuid, device.identity)
             detail = device.detail.derive(reading.gpu_details.get(uuid), now=now)
-            states.append(
-                self._state(uuid, device, reading.gpus.get(uuid), detail, status, now=now)
-            )
+            sample = reading.gpus.get(uuid)
+            if sample is not None and (expectations := reading.gpu_expectations) is not None:
+                _check_earlier_errors(device, sample, expectations.reported_errors.get(uuid, 0))
+            states.append(self._state(uuid, device, sample, detail, status, now=now))
         is_driver_busy = self._busy_check.update(
             are_all_stalled=_have_stalled_together(statuses.values()),
             is_any_stalled=any(
@@ -185,13 +187,23 @@ def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
         elif device.energy.total is not None:
             device.energy_source = "integrated"
 
-    # Only an increase is a new ECC error, so the first count is just a baseline.
+    # Only an increase is a new ECC error, so the first count is just a baseline here.
     errors = uncorrected_errors(reading)
     before = device.last_uncorrected
     if errors is not None:
         if before is not None and errors > before:
             device.uncorrected_at = sample.taken_at_seconds
         device.last_uncorrected = errors
+
+
+def _check_earlier_errors(device: _Device, sample: Sample[GpuReading], reported_count: int) -> None:
+    """Count the errors from before the agent's start as new, unless an agent has reported them."""
+    if device.are_earlier_errors_checked or (errors := uncorrected_errors(sample.value)) is None:
+        return
+    device.are_earlier_errors_checked = True
+    # A lower count than the reported one has grown since a reset of the GPU.
+    if errors not in (0, reported_count):
+        device.uncorrected_at = sample.taken_at_seconds
 
 
 def uncorrected_errors(reading: GpuReading) -> int | None:

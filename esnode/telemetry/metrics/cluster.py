@@ -49,6 +49,7 @@ _family = partial(families, "cluster", basic=_BASIC)
 CLUSTER = (
     *_family(("cluster", "cluster_id", "node", "node_id", "rack"), ("cluster_info", "info", "Cluster, node and rack identity.", _each(lambda c: [(c.identity, 1)]))),
     *_family(("state",), ("cluster_members", "gauge", "Cluster members by state; this node counts as alive.", _each(lambda c: c.members))),
+    *_family(("member",), ("cluster_member_failed", "gauge", "1 for each of the first 10 failed members by name; 0 for a rack peer whose agent announced a clean stop.", _each(lambda c: c.failed_members))),
     *_family(
         (),
         ("cluster_isolated", "gauge", "1 if other members are known but none responds.", _one(lambda c: c.is_isolated)),

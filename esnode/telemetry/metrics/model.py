@@ -76,6 +76,8 @@ class ClusterStats:
     """(cluster name, cluster ID, node name, node ID, rack)."""
     members: tuple[Sample, ...] = ()
     """By state."""
+    failed_members: tuple[Sample, ...] = ()
+    """By name."""
     stopped_rack_peers: int | None = None
     is_isolated: bool | None = None
     epoch: int | None = None

@@ -9,7 +9,7 @@ from esnode.model.documents.cluster import Alert
 from esnode.model.documents.events import ClusterEvent
 from esnode.sdk.alerts import list_alerts, standalone_alerts
 from esnode.views.text.alert_advice import shared_ignore_advice
-from esnode.views.text.alerts import alert_place, alert_text
+from esnode.views.text.alerts import alert_place, alert_text, one_for_each_cause
 from esnode.views.text.events import what_and_why
 from esnode.views.text.folding import generic
 from esnode.views.text.gpu_names import named_gpus
@@ -53,6 +53,7 @@ def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts
     else:
         conditions = scene.document("status").get("conditions", ())
         alerts = standalone_alerts(scene.own_name, conditions, unix_seconds())
+    alerts = one_for_each_cause(alerts)
     groups: dict[tuple[str, str, str], list[Alert]] = {}
     for alert in filter(is_wanted, alerts):
         text = generic(alert_text(alert), alert["node"] or alert["rack"] or "")

@@ -226,9 +226,13 @@ async def test_revoked_agent_reports_it_and_rejoins_only_with_a_new_key(
         await first.submit_operator_record(record.payload, record.signature)
 
         await until(lambda: second.error_code == "withdrawn")
+        (condition,) = second.conditions()
+        assert (condition.kind, condition.subject) == ("cluster_fault", "removed")
+        assert "run `esnode cluster join TOKEN`" in condition.message
 
         again, is_in = await second.join(token_of(cluster, first.running().address), "n2")
         assert is_in
+        assert not list(second.conditions())
         assert again.identity.node_id != keys.identity.node_id
         assert any(name.startswith("identity.withdrawn-") for name in os.listdir(tmp_path / "b"))
 

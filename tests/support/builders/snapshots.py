@@ -356,6 +356,7 @@ CLUSTER_STATS = ClusterStats(
     identity=("lab", "c1" * 16, "node-07", "07" * 16, "r01"),
     members=((("alive",), 11), (("failed",), 1)),
     is_isolated=False,
+    failed_members=((("node-09",), 0),),
     stopped_rack_peers=1,
     epoch=3,
     health_score=0,

@@ -12,7 +12,7 @@ import trio
 
 from cluster.base.rows import printable
 from cluster.identity.chains import NodeIdentity
-from cluster.status.conditions import Condition
+from cluster.status.conditions import Condition, ConditionKind
 from esnode.federation.calls import Call
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.codecs import NOTHING, as_json
@@ -201,13 +201,17 @@ def _is_failure_ignored(uuid: str, alarming: set[str], snapshot: Snapshot) -> bo
 
 
 def unidentified_count(snapshot: Snapshot) -> int:
-    """Count the lost GPUs that this agent has never seen, except the ignored ones."""
+    """Count the lost and missing GPUs that have no row, except the ignored ones."""
+    missing_count = sum(
+        not gpu.lost_name and not snapshot.ignored.is_notice(ConditionKind.GPU_MISSING, gpu.subject)
+        for gpu in snapshot.missing_gpus
+    )
     if (inventory := snapshot.gpu_inventory) is None:
-        return 0
+        return missing_count
     present = {gpu.uuid for gpu in inventory.gpus}
     known = {f"gpu:{gpu.index}" for gpu in snapshot.gpus if gpu.uuid not in present}
     unknown = (loss.what for loss in inventory.lost if loss.what not in known)
-    return sum(not snapshot.ignored.covers_lost_gpu(name) for name in unknown)
+    return missing_count + sum(not snapshot.ignored.covers_lost_gpu(name) for name in unknown)
 
 
 def _is_driver_unread(snapshot: Snapshot) -> bool:

@@ -12,6 +12,7 @@ from esnode.model.readings.snapshot import GpuState
 
 _KINDS = (
     ConditionKind.GPU_FAULT,
+    ConditionKind.GPU_MISSING,
     ConditionKind.GPU_ECC,
     ConditionKind.GPU_THROTTLE,
     ConditionKind.FABRIC_NOT_READY,

@@ -72,7 +72,8 @@ class IgnoredConditions:
         """Whether a GPU that the driver cannot open is ignored. Its name is ``gpu:INDEX``."""
         uuids = (uuid for uuid, index in self.gpu_indices if name == f"gpu:{index}")
         parts = ("gpu", name, *uuids)
-        return any(self.is_notice(ConditionKind.FAILED_SOURCE, part) for part in parts)
+        kinds = (ConditionKind.FAILED_SOURCE, ConditionKind.GPU_MISSING)
+        return any(self.is_notice(kind, part) for kind in kinds for part in parts)
 
     def split_gpus(self, kind: str, uuids: Iterable[str]) -> dict[str, list[str]]:
         """Group GPUs by the subject of their condition, for a kind that spans several GPUs.

@@ -21,6 +21,7 @@ _K = ConditionKind
 
 DIAGNOSES: dict[str, Parts] = {
     _K.GPU_FAULT: Parts.GPUS,
+    _K.GPU_MISSING: Parts.GPUS,
     _K.DRIVER_MISMATCH: Parts.GPUS,
     _K.FABRIC_NOT_READY: Parts.GPUS,
     _K.POWER_BRAKE: Parts.GPUS,

@@ -66,6 +66,60 @@ def test_failed_node_is_listed_without_its_last_conditions():
     }
 
 
+def test_volume_that_two_nodes_share_makes_one_alert_and_one_warning():
+    volume = Condition.of("resource_low", "/home has 1 GiB of 9 TiB free", "volume:nas:/home")
+    local = Condition.of("resource_low", "/scratch has 1 GiB of 2 TiB free", "/scratch")
+    state = ReportedNodeState(state=replace(STATE, conditions=(volume,)), age_seconds=0.5)
+
+    alerts = alerts_of(volume, local)
+    status = describe_cluster(known(member(2), member(3), reported={2: state, 3: state}))
+
+    assert [(alert["node"], alert["subject"]) for alert in alerts] == [
+        (None, "volume:nas:/home"),
+        ("n2", "/scratch"),
+        ("n3", "/scratch"),
+    ]
+    assert "None" not in render(alerts, [], plain)
+    assert [(one["code"], one["subject"]) for one in status["warnings"]] == [
+        ("resource-low", "cluster")
+    ]
+
+
+HOT_GPU = (
+    Condition.of("thermal_slowdown", "GPU 0 is overheating: 92 C", "GPU-a"),
+    Condition.of("gpu_throttle", "GPU 0: clocks throttled by hw_thermal_slowdown", "GPU-a"),
+    Condition.of("gpu_excluded", "GPU 0 gets no new jobs: it is hot", "GPU-a"),
+    Condition.of("gpu_too_hot", "GPU 0 is critical: 92 C", "GPU-a"),
+    Condition.of("observe", "The thermal controller would act.", "thermal"),
+    Condition.of("power_capped"),
+)
+
+
+def test_hot_gpu_is_one_line_but_keeps_its_kinds_in_the_document():
+    alerts = alerts_of(*HOT_GPU)
+
+    text = render(alerts, [], plain)
+
+    assert len({alert["code"] for alert in alerts}) == len(HOT_GPU)
+    assert "\n1 warning" in text
+    assert "info" not in text
+    assert "GPU 0 is overheating: 92 C; it gets no new jobs" in text
+    assert "The thermal controller would act." in text
+    assert "as intended" not in text
+    assert alerts == alerts_of(*HOT_GPU)
+
+
+def test_hot_gpu_hides_no_alert_of_another_gpu_or_controller():
+    others = (
+        Condition.of("gpu_throttle", "GPU 1: clocks throttled by hw_slowdown", "GPU-b"),
+        Condition.of("observe", "The policy controller would act.", "policy"),
+    )
+
+    text = render(alerts_of(*HOT_GPU, *others), [], plain)
+
+    assert all(condition.message in text for condition in others)
+
+
 def test_condition_of_a_newer_agent_is_listed_once():
     alerts = alerts_of(Condition(kind="pump_failed", severity=Severity.CRITICAL, message="dry"))
 
@@ -125,7 +179,7 @@ def test_overload_ranks_above_a_dead_node_and_a_dark_rack(code):
 def test_every_command_in_a_next_step_exists():
     manual = (REPOSITORY / "docs/cli.md").read_text()
     headings = set(re.findall(r"^#+ `?(esnode[a-z -]*?)`?$", manual, re.MULTILINE))
-    commands = set(re.findall(r"`(esnode(?: [a-z]+)+)", " ".join(NEXT_STEPS.values())))
+    commands = set(re.findall(r"`(esnode(?: [a-z][a-z-]*)+)", " ".join(NEXT_STEPS.values())))
 
     assert len(commands) > 10
     assert commands - headings == set()

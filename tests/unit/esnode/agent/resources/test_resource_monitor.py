@@ -90,7 +90,7 @@ async def test_low_memory_names_jobs_by_what_the_kernel_cannot_reclaim(node):
     node.write("s/memory.stat", f"anon {2 * GIB}\nfile {90 * GIB}\nshmem 0\n")
     node.write("l/memory.stat", f"total_rss {50 * GIB}\ntotal_shmem {8 * GIB}\n")
     memory = SimpleNamespace(usable_bytes=3 * GIB, total_bytes=64 * GIB)
-    node.monitor.observe(SimpleNamespace(memory=memory))
+    node.monitor.observe(SimpleNamespace(memory=memory, filesystems=()))
 
     assert await node.messages() == {
         "memory": "The node has 3.0 GiB of 64.0 GiB memory available. "
