@@ -151,10 +151,11 @@ class UsageRecorder:
         """
         if self._meter is None:
             return
-        flushed = self._flushed = self._flushed or trio.Event()
+        if self._flushed is None:
+            self._flushed = trio.Event()
         if self._pause is not None:
             self._pause.cancel()
-        await flushed.wait()
+        await self._flushed.wait()
 
     async def read[T](self, work: Callable[[UsageStore], T]) -> T:
         """Read from the usage file in its thread. Raises `StoreError`."""

@@ -38,7 +38,7 @@ log = structlog.get_logger("esnode.accounting")
 FILE_NAME = "usage-holders.json"
 UPDATE_SECONDS = 240.0
 """Leaves time for a retry before a copy is five minutes behind."""
-_CHECK_SECONDS = 20.0
+CHECK_SECONDS = 20.0
 _FINISH_SECONDS = 3.0
 _CANDIDATES_MAX = 4
 """The most peers that one check asks to become a holder."""
@@ -84,7 +84,7 @@ class CopySender:
     async def run(self) -> None:
         """Update the copies until cancelled."""
         while True:
-            await trio.sleep(_CHECK_SECONDS)
+            await trio.sleep(CHECK_SECONDS)
             async with self._lock:
                 with trio.CancelScope() as self._check:
                     await self._update_due_copies()
@@ -174,7 +174,7 @@ class CopySender:
                 return
             except _Declined, PeerRequestFailed:
                 # Every other peer gets its turn before this one is asked again.
-                self._due[peer.node_id] = now + max(UPDATE_SECONDS, _CHECK_SECONDS * len(peers))
+                self._due[peer.node_id] = now + max(UPDATE_SECONDS, CHECK_SECONDS * len(peers))
             else:
                 log.info("usage_holder_added", holder=peer.name)
                 self._holders = without_replaced(self._holders | {peer.node_id: Holder(peer.rack)})
