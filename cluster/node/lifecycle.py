@@ -98,24 +98,33 @@ def enrol_node(
         save_node(folder, node)
         return node
     stored_keys = load_node(folder)
+    old_name = stored_keys.identity.name
+    is_other = invite.authority.cluster_id != stored_keys.authority.cluster_id
+    is_renamed = name != old_name
+    is_renamed_member = is_renamed and not is_other
     if not has_left(folder):
+        # Only a member can be drained, so this is the last moment to say so.
+        renaming = f". To rename it, run `esnode cluster drain {old_name}` before it leaves"
         raise EnrolmentRefused(
             f"{_describe_node(stored_keys)} already; its keys are in {folder}. To join again, as "
             "after a join that no member admitted, run `esnode cluster leave` first"
+            f"{renaming if is_renamed_member else ''}"
         )
-    is_other = invite.authority.cluster_id != stored_keys.authority.cluster_id
-    is_renamed = name != stored_keys.identity.name
     # Otherwise a mistyped name would cost a node its key, and with it its power shares.
-    if is_renamed and not is_other and os.path.lexists(folder / _NAME_SHARED):
+    if is_renamed_member and os.path.lexists(folder / _NAME_SHARED):
         node = join(invite, name, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
         archive_identity(folder.parent, now_unix_seconds=now_unix_seconds)
         save_node(folder, node)
         return node
     if is_other or is_renamed:
+        handover = (
+            f". After the join, give {name} the place of {old_name} with `esnode cluster recover "
+            f"{old_name} --powered-off --replace-with {name}`; the machine itself stays on"
+        )
         raise EnrolmentRefused(
             f"{_describe_node(stored_keys)}, which it has left; "
             f"to join {invite.authority.name} as {name}, move "
-            f"{folder} away first"
+            f"{folder} away first{handover if is_renamed_member else ''}"
         )
     node = renew_local_node(
         folder, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes

@@ -18,7 +18,7 @@ from cluster.status.conditions import KIND_TRAITS, ConditionKind
 from esnode import __version__
 from esnode.base.clock import monotonic_seconds, unix_seconds
 from esnode.cli.checks import Check, system_checks
-from esnode.cli.ignored_conditions import ignore_checks, ignored_gpus
+from esnode.cli.ignored_conditions import drained_faults_of, ignore_checks, ignored_gpus
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_USAGE,
@@ -152,7 +152,11 @@ def _ignored_conditions(
         entries += tuple(status.get("ignore_conditions", ()))
         # Only the agent knows the UUID of a GPU that is lost.
         indices |= {gpu["uuid"]: int(gpu["gpu"]) for gpu in status.get("gpus", ()) if gpu["gpu"]}
-    return IgnoredConditions(entries=entries, gpu_indices=tuple(indices.items()))
+    return IgnoredConditions(
+        entries=entries,
+        gpu_indices=tuple(indices.items()),
+        drained_faults=frozenset() if status is None else drained_faults_of(status),
+    )
 
 
 @contextmanager

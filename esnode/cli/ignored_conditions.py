@@ -21,6 +21,15 @@ def ignored_entries(status: NodeStatus) -> set[str]:
     }
 
 
+def drained_faults_of(status: NodeStatus) -> frozenset[tuple[str, str]]:
+    """Return (kind, UUID) of the faults that are notices because their GPU is out of service."""
+    from esnode.model.readings.ignoring.drained_gpus import drained_faults
+
+    conditions = status.get("conditions", ())
+    uuids = [one["subject"] for one in conditions if one.get("kind") == ConditionKind.GPU_DRAINED]
+    return drained_faults(uuids, (), ()) - {(one.get("kind"), one["subject"]) for one in conditions}
+
+
 def ignored_gpus(status: NodeStatus) -> set[str]:
     """Return the UUIDs of the GPUs whose failed readings the agent ignores."""
     return {

@@ -7,6 +7,7 @@ import click
 
 from cluster.base.members import RESPONDING_STATES
 from cluster.power.domain_ids import is_rack_domain
+from cluster.status.conditions import GPU_DRAIN_KINDS
 from esnode.base.inputs.names import fold_name
 from esnode.base.inputs.ranges import range_list
 from esnode.cli.power.explain import explanation
@@ -77,6 +78,9 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
     if node := next(capped_nodes, None):
         # A node's explanation names the holders already.
         sentences += filter(None, _advice(endpoint, node, with_holders=kind == "rack").split("\n"))
+    if kind == "node":
+        conditions = (condition for node in nodes for condition in node.get("conditions") or ())
+        sentences += (one["message"] for one in conditions if one["kind"] in GPU_DRAIN_KINDS)
     alerts = [
         alert
         for alert in list_alerts(cluster)

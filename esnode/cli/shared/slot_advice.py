@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 from cluster.base.members import UNREACHABLE_STATES
 from cluster.power.domain_ids import rack_domain_id
-from esnode.base.inputs.errors import shortened_list
 from esnode.model.documents.cluster import MemberIdentity
 from esnode.model.documents.power import DomainStatus, NodePowerStatus
 from esnode.model.power_states import VACANT_SLOTS, SlotState
 from esnode.model.routes.cluster import CLUSTER_STATUS
 from esnode.model.routes.power import NODE_POWER
+from esnode.sdk.base.text import replacement_hint
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -31,7 +31,7 @@ def fetch_slot_hint(endpoint: AgentEndpoint, node: MemberIdentity) -> str:
     from esnode.power.budgets.blocked_udp import udp_advice
     from esnode.power.budgets.inventory import read_machines
 
-    failed: set[str] = set()
+    absent_ids: set[str] = set()
     try:
         power = fetch(endpoint, NODE_POWER)
         with contextlib.suppress(AgentRefused):
@@ -48,12 +48,15 @@ def fetch_slot_hint(endpoint: AgentEndpoint, node: MemberIdentity) -> str:
             names = {member["id"]: member["name"] for member in status["nodes"]}
             power = _with_node_names(power, names)
             # A member that answers on TCP is running, and must not be declared off.
-            failed = {
+            present_ids = {
                 member["id"]
                 for member in status["nodes"]
-                if member["state"] in UNREACHABLE_STATES and not member.get("is_udp_blocked")
+                if member["state"] not in UNREACHABLE_STATES or member.get("is_udp_blocked")
             }
-        return slot_hint(power, node, failed)
+            # Go by the slots: a member that left before this node joined is not listed at all.
+            slots = (slot for domain in power["currencies"] for slot in domain["slots"])
+            absent_ids = {slot["node_id"] for slot in slots if slot["node_id"]} - present_ids
+        return slot_hint(power, node, absent_ids)
     except AgentRefused, AgentUnreachable, KeyError, TypeError:
         return ""
 
@@ -76,30 +79,28 @@ def free_slot(domain: DomainStatus, name: str) -> str:
     return str(free[0]["slot"]) if free else next(unused)
 
 
-def _replacement_hint(domain: DomainStatus, name: str, failed: Container[str]) -> str:
-    """Say how the node takes a failed member's slot, because `power join` would use another."""
-    members = [
-        slot["node"] or slot["slot"]
-        for slot in domain["slots"]
-        if slot["node_id"] in failed and slot["state"] not in VACANT_SLOTS
+def _join_advice(domain: DomainStatus, name: str, absent_ids: Container[str]) -> str:
+    """Name the `power join` command, and the alternative if the node may succeed a member."""
+    slot = free_slot(domain, name)
+    absent = [
+        other["node"] or other["node_id"][:8]
+        for other in domain["slots"]
+        if other["node_id"] and other["node_id"] in absent_ids
+        if other["state"] not in VACANT_SLOTS
     ]
-    if not members:
-        return ""
-    old = members[0]
-    subject = f"the unreachable node {old}"
-    if len(members) > 1:
-        old = "OLD"
-        subject = f"an unreachable node ({shortened_list(members)})"
-    return (
-        f". If {name} replaces {subject}, power that node off and run "
-        f"`esnode cluster recover {old} --powered-off --replace-with {name}` instead"
-    )
+    if not absent:
+        return f"`esnode power join {name} --slot {slot}`"
+    # No slot can be created until the absent member returns or is retired. In the second case its
+    # slot is vacant, and the command must take that one.
+    exists = any(other["slot"] == slot for other in domain["slots"])
+    option = f" --slot {slot}" if exists else ""
+    return f"`esnode power join {name}{option}`. {replacement_hint(name, absent)}"
 
 
-def slot_hint(power: NodePowerStatus, node: MemberIdentity, failed: Container[str] = ()) -> str:
+def slot_hint(power: NodePowerStatus, node: MemberIdentity, absent_ids: Container[str] = ()) -> str:
     """Suggest the `power join` command for a node without a slot; otherwise empty.
 
-    `failed` has the IDs of the members that the node may be replacing.
+    `absent_ids` has the IDs of the members that the node may be replacing.
     """
     name = node["name"]
     for domain in power["currencies"]:
@@ -116,7 +117,6 @@ def slot_hint(power: NodePowerStatus, node: MemberIdentity, failed: Container[st
                 )
         return (
             f"rack {node['rack']} has a power budget, and {name} runs no jobs until it is added: "
-            f"`esnode power join {name} --slot {free_slot(domain, name)}`"
-            f"{_replacement_hint(domain, name, failed)}"
+            f"{_join_advice(domain, name, absent_ids)}"
         )
     return ""

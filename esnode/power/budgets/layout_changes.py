@@ -165,6 +165,7 @@ def check_room(config: DomainConfig, change: ChangePrepared) -> None:
         peak = ""
         if config.peak_watts is not None:  # without the option, the command removes the peak
             peak = f" --peak {config.peak_watts if config.peak_watts > needed else 'WATTS'}"
+        advice = vacancy_advice(config, change)
         raise PowerCommandError(
             f"the budget of {config.domain_id} has no room for this change "
             f"({change_text(change)}): {watts_text(needed - config.budget_watts)} missing. "
@@ -172,11 +173,11 @@ def check_room(config: DomainConfig, change: ChangePrepared) -> None:
             f"{watts_text(config.budget_watts)}. Remove a slot or, if both the breaker and the "
             "feed carry that much, run "
             f"`esnode power budget set {rack_argument(config)} {needed}{peak}`"
-            f"{_vacancy_advice(config, change)}"
+            f"{advice and '. '}{advice}"
         )
 
 
-def _vacancy_advice(config: DomainConfig, change: ChangePrepared) -> str:
+def vacancy_advice(config: DomainConfig, change: ChangePrepared) -> str:
     """Name the vacant slots, if the change adds a slot for a node."""
     no_node = {None, *config.retired_nodes}
     vacant = [slot.name for slot in config.slots if not slot.is_static and slot.node_id in no_node]
@@ -184,7 +185,7 @@ def _vacancy_advice(config: DomainConfig, change: ChangePrepared) -> str:
     if not (vacant and is_added and is_rack_domain(config.domain_id)):
         return ""
     return (
-        f". Vacant slots keep their floors: {shortened_list(vacant)}. A new node can take one "
+        f"Vacant slots keep their floors: {shortened_list(vacant)}. A new node can take one "
         f"instead, with `esnode power join NODE --slot {vacant[0]}`"
     )
 

@@ -1,6 +1,20 @@
 """Phrases that plans and commands share."""
 
+from collections.abc import Sequence
+
+from esnode.base.inputs.errors import shortened_list
 from esnode.base.text import sentence_list, watts_text
+
+
+def replacement_hint(name: str, absent: Sequence[str]) -> str:
+    """Say how a new node takes the slot of an absent member, because `power join` would add one."""
+    old, subject = absent[0], absent[0]
+    if len(absent) > 1:
+        old, subject = "OLD", f"an absent node ({shortened_list(absent)})"
+    return (
+        f"If {name} is {subject} under a new name, or replaces that node and it is powered off, "
+        f"run `esnode cluster recover {old} --powered-off --replace-with {name}` instead"
+    )
 
 
 def reserved_floor_hint(domain_id: str, slot: str, floor_watts: int) -> str:

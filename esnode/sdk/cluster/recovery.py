@@ -57,6 +57,7 @@ from esnode.sdk.cluster.recovery_power import (
     recover_power,
     wait_for_replacements,
 )
+from esnode.sdk.jobs.gpu_drains import GpuDrainPlan, plan_inherited_drains
 
 SCHEMA = "esnode.recovery/1"
 _REQUEST_SECONDS = 120.0
@@ -119,6 +120,7 @@ class RecoveryPlan(Plan):
     evidence: str
     _stranded_jobs: tuple[StrandedJob, ...] = ()
     _stranded_jobs_unknown_on: tuple[str, ...] = ()
+    _gpu_drains: tuple[GpuDrainPlan, ...] = ()
 
     @property
     def preview(self) -> RecoveryResult:
@@ -145,6 +147,8 @@ class RecoveryPlan(Plan):
         seconds = run.step_timeout_seconds
         document: RecoveryResult = self.preview | {"is_dry_run": False}
         jobs = document["jobs"]
+        for drain in self._gpu_drains:  # first, before the successor gets jobs or may start any
+            run.append(f"drain {drain.gpu.uuid}", drain.statement, is_last=False)
         _sign_reclaims(run, dead, self.off, self.evidence, shown=jobs)
         steps = [step for steps in self.power.values() for step in steps]
         errors = recover_power(run, steps, self.evidence, seconds)
@@ -222,8 +226,15 @@ def plan_recovery(
         for job in plan["jobs"]
     ]
     power_steps = [step for steps in power.values() for step in steps]
+    gpu_drains = tuple(
+        drain
+        for node in dead
+        if node.serial and (successor := _replacement(context, node, replace_with))
+        for drain in plan_inherited_drains(session, NodeId.parse(node.id), successor.node_id)
+    )
     return RecoveryPlan(
         steps=(
+            *(step for drain in gpu_drains for step in drain.steps),
             *(line for to_node, line in jobs if to_node),
             *(step.line for step in power_steps),
             *(f"remove {node.label} from the cluster" for node in dead if node.serial),
@@ -243,6 +254,7 @@ def plan_recovery(
         jobs=tuple(plan["jobs"]),
         missing=missing,
         evidence=evidence,
+        _gpu_drains=gpu_drains,
         _stranded_jobs=tuple(plan.get("stranded_jobs", ())),
         _stranded_jobs_unknown_on=tuple(plan.get("stranded_jobs_unknown_on", ())),
     )

@@ -13,11 +13,13 @@ from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.power.domain_ids import domain_argument, is_rack_domain
+from cluster.power.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.power.ledger.commands import BudgetSet, JoinCommand, RetireCommand, Slot
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.units import PowerDomainId
 from esnode.base.clock import monotonic_seconds
+from esnode.base.inputs.errors import shortened_list
+from esnode.base.inputs.placeholders import only_name
 from esnode.base.text import watts_text
 from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import InventoryNode
@@ -102,6 +104,8 @@ def plan_power_recovery(
             line = (
                 f"{verb} {domain_id}; {reserved_floor_hint(domain_id, slot.name, slot.floor_watts)}"
             )
+            if replacement is None and not _is_retired(config, node_id):
+                line += _successor_advice(context, config)
         step = partial(PowerRecovery, domain_id=domain_id, node_id=node_id, off=off)
         error = ""
         # A failed retirement is only noted in the preview. A replacement that cannot join is an
@@ -117,6 +121,23 @@ def plan_power_recovery(
             line += f". {misfit}"
         steps.append(step(replacement=assignment, line=line, error=error, misfit=misfit))
     return steps
+
+
+def _successor_advice(context: PowerContext, config: DomainConfig) -> str:
+    """Name the rack's running nodes without a slot, which may be meant to take the vacant one."""
+    waiting = [
+        node.name
+        for node in context.machines
+        if node.is_reporting
+        and rack_domain_id(node.rack) == config.domain_id
+        and not config.has_slot(node.node_id)
+    ]
+    if not waiting:
+        return ""
+    return (
+        f". Without a slot: {shortened_list(waiting)}. To give this one to such a node, add "
+        f"`--replace-with {only_name(waiting, 'NODE')}`"
+    )
 
 
 def _circuit_line(config: DomainConfig, slot: Slot, off: Set[NodeId]) -> str:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
+from cluster.base.ids import NodeId
 from cluster.migration.commands import GpuDrain, read_workload_commands
 from cluster.status.conditions import GPU_DRAIN_KINDS, ConditionDocument, ConditionKind
 from esnode.base.clock import monotonic_seconds
@@ -38,6 +39,7 @@ from esnode.sdk.jobs.drains import (
 
 _NO_FAULTS = (*GPU_DRAIN_KINDS, ConditionKind.GPU_EXCLUDED, ConditionKind.GPU_TOO_HOT)
 """These conditions of a GPU only state a drain, or repeat another condition."""
+_KINDS_OF_ABSENT_GPUS = (*GPU_DRAIN_KINDS, ConditionKind.GPU_MISSING)
 
 
 class NamedGpu(NamedTuple):
@@ -140,7 +142,7 @@ def plan_gpu_undrain(session: Session, node: str, gpu: int | str) -> RecordPlan:
     drained = commands.drained_gpus.get(node_id_of(row), {})
     known = [NamedGpu(uuid, uuid) for uuid in drained]
     status = None
-    with suppress(AgentRefused):
+    with suppress(AgentRefused, AgentUnreachable):
         status = fetch(session.endpoint, STATUS, node_id=remote_id(row))
         known = [*_gpus_of(status), *known]
     named = _match(known, gpu)
@@ -161,6 +163,25 @@ def plan_gpu_undrain(session: Session, node: str, gpu: int | str) -> RecordPlan:
     )
 
 
+def plan_inherited_drains(session: Session, old: NodeId, new: NodeId) -> list[GpuDrainPlan]:
+    """Plan to keep the drains of a node's GPUs that its successor has too.
+
+    A renamed or reimaged machine has a new node ID, so the old records would not close its GPUs.
+    """
+    drained = read_workload_commands(session.read_log().log.records).drained_gpus
+    plans = []
+    for uuid, reason in drained.get(old, {}).items():
+        if uuid in drained.get(new, ()):
+            continue
+        try:
+            plans.append(plan_gpu_drain(session, new.hex(), uuid, reason))
+        except InvalidRequest as refused:
+            session.note(f"the drain of {uuid} ({reason}) ends with the old node: {refused}")
+        else:
+            session.note(f"{plans[-1].subject} stays drained ({reason})")
+    return plans
+
+
 def find_drainable_gpu(endpoint: AgentEndpoint, node: MemberStatus, gpu: int | str) -> NamedGpu:
     """Resolve an index or a UUID.
 
@@ -170,7 +191,9 @@ def find_drainable_gpu(endpoint: AgentEndpoint, node: MemberStatus, gpu: int | s
     name = node["name"]
     try:
         status = fetch(endpoint, STATUS, node_id=remote_id(node))
-    except AgentRefused as error:
+    except (AgentRefused, AgentUnreachable) as error:
+        if node["is_asked"]:
+            raise
         raise InvalidRequest(
             f"cannot look up the GPUs of {name}: {error}. Try again when its agent answers, or "
             f"drain the whole node with `esnode cluster drain {name}`"
@@ -183,10 +206,24 @@ def find_drainable_gpu(endpoint: AgentEndpoint, node: MemberStatus, gpu: int | s
         )
     known = _gpus_of(status)
     if named := _match(known, gpu):
+        _refuse_shifted_index(status, name, gpu, named)
         return named
-    listed = shortened_list([one.label.removeprefix("GPU ") for one in known])
+    listed = ", ".join(one.label.removeprefix("GPU ") for one in known)
     advice = f"it has {listed}. Give an index or a whole UUID" if known else "it lists no GPUs"
     raise InvalidRequest(f"{name} has no GPU {str(gpu)!r}; {advice}")
+
+
+def _refuse_shifted_index(status: NodeStatus, name: str, gpu: int | str, named: NamedGpu) -> None:
+    """A missing GPU's warning gives its last index, which another GPU may have taken since."""
+    if not GPU_INDEX.fullmatch(str(gpu).strip()):
+        return
+    for condition in status.get("conditions") or ():
+        is_missing = condition["kind"] == ConditionKind.GPU_MISSING
+        if is_missing and condition["message"].startswith(f"{named.label} "):
+            raise InvalidRequest(
+                f"{named.label} of {name} is ambiguous: the missing {condition['subject']} had "
+                f"that index, and {named.uuid} has it now. Give the UUID"
+            )
 
 
 def fetch_scheduler(endpoint: AgentEndpoint, node: MemberStatus) -> str | None:
@@ -215,8 +252,10 @@ def _gpus_of(status: NodeStatus) -> list[NamedGpu]:
         gpu["uuid"]: f"GPU {gpu['gpu']}" if gpu["gpu"] else gpu["uuid"] for gpu in status["gpus"]
     }
     for condition in status.get("conditions") or ():
-        if condition["kind"] in GPU_DRAIN_KINDS:
-            gpus.setdefault(condition["subject"], condition["subject"])
+        subject = condition["subject"]
+        # A missing GPU that no agent has ever identified has an index in place of its UUID.
+        if condition["kind"] in _KINDS_OF_ABSENT_GPUS and not GPU_INDEX.fullmatch(subject):
+            gpus.setdefault(subject, subject)
     return [NamedGpu(uuid, label) for uuid, label in gpus.items()]
 
 

@@ -16,8 +16,9 @@ from esnode.base.inputs.names import fold_name
 from esnode.base.text import watts_text
 from esnode.power.budgets import memberships
 from esnode.power.budgets.budgets import find_domain_config
+from esnode.power.budgets.errors import PowerCommandError
 from esnode.power.budgets.inventory import InventoryDomain, InventoryNode
-from esnode.power.budgets.layout_changes import floor_for, slot_name
+from esnode.power.budgets.layout_changes import floor_for, slot_name, vacancy_advice
 from esnode.power.budgets.memberships import RetirePlan, SlotAssignment
 from esnode.power.budgets.nested_domains import domains_above, slot_name_above
 from esnode.power.budgets.node_lookup import find_machine
@@ -34,7 +35,7 @@ from esnode.sdk.base.log import log_heads
 from esnode.sdk.base.plan import Plan, Run
 from esnode.sdk.base.rollout import MemberGoal, RetirementGoal
 from esnode.sdk.base.session import Session
-from esnode.sdk.base.text import reserved_floor_hint
+from esnode.sdk.base.text import replacement_hint, reserved_floor_hint
 from esnode.sdk.power.slot_lock import (
     absent_holders,
     has_joined,
@@ -166,12 +167,24 @@ def plan_join(
         machine = find_machine(context.machines, node)
 
     # The rack's errors come first, since the operator named the rack's slot.
-    last, *others = (
-        plan_one_join(
-            session, context, context.domain_configs[config.domain_id], machine, name, floor_watts
+    try:
+        last, *others = (
+            plan_one_join(
+                session,
+                context,
+                context.domain_configs[config.domain_id],
+                machine,
+                name,
+                floor_watts,
+            )
+            for config, name in reversed(places)
         )
-        for config, name in reversed(places)
-    )
+    except PowerCommandError as refused:
+        absent = _absent_slot_holders(context, rack) if rack else []
+        if refused.is_usage or not absent or (rack and machine.node_id in rack.holders):
+            raise
+        hint = replacement_hint(machine.name, absent)
+        raise PowerCommandError(*refused.lines, hint) from None
     plans = (*reversed(others), last)
     for plan in plans:
         if plan.can_lock:  # refuse now if too many nodes are absent to confirm the slot
@@ -182,6 +195,18 @@ def plan_join(
         warnings=tuple(dict.fromkeys(line for plan in plans for line in plan.warnings)),
         above=plans[:-1],
     )
+
+
+def _absent_slot_holders(context: PowerContext, config: DomainConfig) -> list[str]:
+    """Name the members of a domain that a new node may be replacing."""
+    running = {
+        node.node_id for node in context.machines if node.is_reporting or node.is_udp_blocked
+    }
+    return [
+        context.names.get(node_id, node_id.short)
+        for node_id in config.holders
+        if node_id not in running
+    ]
 
 
 def _plan_unlock(
@@ -232,6 +257,8 @@ def plan_one_join(
             ChangePrepared(domain_id=config.domain_id, slots=(new,)),
             is_connected=True,
         )
+        if advice := vacancy_advice(config, layout.effect.change):
+            notes.append(advice)
     elif (machine.lowest_watts or 0) > existing.floor_watts:
         notes.append(
             f"{machine.name} can exceed the {watts_text(existing.floor_watts)} floor of its slot "
