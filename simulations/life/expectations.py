@@ -99,6 +99,8 @@ class Expectations:
     policies: dict[str, tuple[int, float]] = field(default_factory=dict)
     """By server: the limit that its policy sets, and when the policy was applied."""
     drained: set[str] = field(default_factory=set)
+    drained_gpus: dict[str, bool] = field(default_factory=dict)
+    """By UUID: whether the GPU must stay closed now. Its server is also in `drained`."""
     undrained_seconds: float = 0.0
     """When the last drain ended. A drained node accepts no backup."""
     needs_reset: set[str] = field(default_factory=set)

@@ -35,10 +35,12 @@ class JobChecks:
         server.hardware.on_end = partial(self._note_end, server)
 
     def check_start(self, server: Server, process: Process) -> None:
-        """A node that is shutting down starts no job."""
+        """No job starts on a node that is shutting down, or on a drained GPU."""
         self._attempts[process.name].append(process)
         if self._cluster.now > server.shutdown_seconds:
             self._cluster.fail("shutdown", f"{server.name} starts {process.name} while it stops")
+        if any(map(self._cluster.expected.drained_gpus.get, process.gpus)):
+            self._cluster.fail("drained-gpu", f"{process.name} starts on a drained GPU")
         self._check_sharing(server, process)
 
     def _check_sharing(self, server: Server, process: Process) -> None:

@@ -18,11 +18,19 @@ def drain(life: Cluster, node: str) -> None:
 
 @operation("maintenance", 2, node=NODES, via=NODES)
 def undrain(life: Cluster, node: str, via: str) -> None:
-    """Let a drained node run jobs again."""
+    """Let a drained node, and its drained GPUs, run jobs again."""
     expected = life.expected
     if node not in expected.drained or node not in life.servers:
         raise Skip
-    if life.sign(life.running(via), f"cluster undrain {node}").exit_code == 0:
+    terminal = life.running(via)
+    is_done = life.sign(terminal, f"cluster undrain {node}").exit_code == 0
+    for gpu in life.servers[node].hardware.gpus:
+        if is_done and gpu.uuid in expected.drained_gpus:
+            expected.drained_gpus[gpu.uuid] = False  # the agent acts before the command returns
+            is_done = life.sign(terminal, f"cluster undrain {node} --gpu {gpu.uuid}").exit_code == 0
+            if is_done:
+                del expected.drained_gpus[gpu.uuid]
+    if is_done:
         expected.drained.discard(node)
         expected.undrained_seconds = inf if expected.drained else life.now
 
