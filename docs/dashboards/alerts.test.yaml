@@ -414,3 +414,16 @@ tests:
         exp_samples:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuOverheating",severity="warning",instance="n1",uuid="b"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuFailureRisk",severity="warning",instance="n1",uuid="b"}'}
+
+  - name: A GPU that is out of service raises no alert for its risk, unlike one that is still in use
+    interval: 1m
+    input_series:
+      - {series: 'esnode_gpu_failure_risk_score{instance="n1",uuid="a"}', values: 80x15}
+      - {series: 'esnode_gpu_failure_risk_score{instance="n1",uuid="b"}', values: 80x15}
+      - {series: 'esnode_node_condition{instance="n1",kind="gpu_drained",severity="info",subject="a"}', values: 1x15}
+      - {series: 'esnode_node_condition{instance="n1",kind="gpu_draining",severity="info",subject="b"}', values: 1x15}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuFailureRisk",severity="warning",instance="n1",uuid="b"}'}

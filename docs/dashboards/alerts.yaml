@@ -236,11 +236,14 @@ groups:
           runbook: Read the Xid and its remedy in `esnode events`. Drain the node, then reset the GPU or reboot.
 
       - alert: EsnodeGpuFailureRisk
-        # The errors behind an ignored fault stay in the score.
+        # The errors behind an ignored fault stay in the score, and so do a drained GPU's.
         expr: |
           max by (instance, uuid) (esnode_gpu_failure_risk_score) >= 70
           unless on (instance, uuid) label_replace(
             esnode_node_condition{kind="condition_ignored"}, "uuid", "$1", "subject", "gpu_(?:fault|ecc):(.+)"
+          )
+          unless on (instance, uuid) label_replace(
+            esnode_node_condition{kind="gpu_drained"}, "uuid", "$1", "subject", "(.+)"
           )
         for: 10m
         labels: {severity: warning}

@@ -127,7 +127,8 @@ NEXT_STEPS = {
     "power-brake": "Check the power supplies and feeds of {node}.",
     "power-shortage": "`esnode power explain {node}` names the budget or peak that limits the "
     "node; `esnode power capacity` for that rack or row shows what a larger one would gain.",
-    "gpu-fault": f"Run {_DRAIN}. `esnode status` on the node names the remedy.",
+    "gpu-fault": f"Run {_DRAIN}, with `--gpu N` for only that GPU. `esnode status` on the node "
+    "names the remedy.",
     "gpu-missing": "Read `esnode events` on {node}, then power-cycle it or reseat the GPU. If the "
     "GPU was removed on purpose, run `esnode node accept-gpus` there.",
     "driver-mismatch": f"Run {_DRAIN}, then reboot it. Until then keep its agent running: a new "
@@ -140,7 +141,7 @@ NEXT_STEPS = {
     "hardware-degraded": "Check the named part of {node}, and its cable or slot. For the NVLink "
     "fabric, check Fabric Manager or the switch trays. Jobs still run there, but may be slow.",
     "udp-blocked": "Allow UDP both ways between the cluster ports of this node and {node}.",
-    "gpu-ecc": f"Run {_DRAIN}, then reset the GPU.",
+    "gpu-ecc": f"Run {_DRAIN}, with `--gpu N` for only that GPU. Then reset the GPU.",
     "gpu-overheating": f"Check the fans and inlet temperature; {_DRAIN} moves the jobs.",
     "gpu-throttle": "For a power brake, check the supplies and feeds of {node}; else its cooling.",
     "controller-failing": "Read the log of {node}. Report it with `esnode diagnostics --bundle`.",

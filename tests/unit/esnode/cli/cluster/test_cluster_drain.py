@@ -6,7 +6,9 @@ from typing import Any
 import pytest
 
 from cluster.identity.credentials import load_operator
+from cluster.status.conditions import Condition
 from esnode.cli.cluster import drain
+from esnode.model.readings.expected_gpus import ExpectedGpu, MissingGpu
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import Answer, fake_agent, of_cluster
 from tests.support.harness.cluster.cluster_machines import new_machine
@@ -89,3 +91,66 @@ def test_drain_waits_until_no_other_process_uses_a_gpu(
     assert (result.exit_code, verdict in printed) == (code, True), result.output
     assert ("is drained" in printed) == (code == 0)
     assert next(remaining, None) is None
+
+
+def drain_gpu(tmp_path, monkeypatch, *words, condition, scheduler=None):
+    """Run a drain of n3, which has one GPU and this condition."""
+    monkeypatch.setattr(drain, "FOLLOW_SECONDS", 0.01)
+    machine = new_machine(tmp_path, monkeypatch)
+    assert machine.run("init", "lab", "--keys-only").exit_code == 0
+    keys = load_operator(machine.keys).authority_keys
+    status = {
+        "schema": "esnode.status/1",
+        "agent_version": "0.14.0",
+        "gpus": [{"uuid": "GPU-a", "gpu": "0"}],
+        "conditions": [condition.describe()],
+    }
+    answers = {
+        "/v1/cluster": (200, of_cluster(keys, status_document(node("n3", id=ID)))),
+        f"/v1/control/nodes/{ID}?path=/status": (200, status),
+        f"/v1/cluster/drain-plan/{ID}/GPU-a": EMPTY,
+    }
+    if scheduler:
+        document = {"schema": "esnode.scheduler/1", "scheduler": scheduler}
+        answers[f"/v1/control/nodes/{ID}?path=/v1/scheduler"] = 200, document
+    with fake_agent(machine.state, answers=answers, authority=keys.authority):
+        return machine.run("drain", "n3", *words)
+
+
+@pytest.mark.parametrize("scheduler", ["slurm", "kubernetes"])
+@pytest.mark.parametrize(("option", "code"), [("--wait=1h", 1), ("--wait=0s", 0), ("--dry-run", 1)])
+def test_gpu_drain_says_at_once_that_the_scheduler_still_uses_the_gpu(
+    tmp_path, monkeypatch, scheduler, option, code
+):
+    notice = Condition.of("gpu_draining", subject="GPU-a")
+
+    result = drain_gpu(
+        tmp_path, monkeypatch, "--gpu=0", option, condition=notice, scheduler=scheduler
+    )
+
+    assert result.exit_code == code, result.output
+    assert f"{scheduler.title()} still uses GPU 0 of n3" in result.output
+
+
+@pytest.mark.parametrize(
+    ("old_index", "gpu", "code", "text"),
+    [
+        (0, "0", 2, "the missing GPU-b had that index, and GPU-a has it now"),
+        (1, "1", 2, "n3 has no GPU '1'; it has 0, GPU-b."),
+        (0, "GPU-b", 0, ""),
+        (0, "GPU-a", 0, ""),
+        (1, "0", 0, ""),
+    ],
+)
+def test_index_of_a_missing_gpu_never_drains_another(
+    tmp_path, monkeypatch, old_index, gpu, code, text
+):
+    expected = ExpectedGpu(uuid="GPU-b", index=old_index, name="H100")
+    missing = Condition.of(
+        "gpu_missing", MissingGpu(expected=expected, reason="is gone").text, "GPU-b"
+    )
+
+    result = drain_gpu(tmp_path, monkeypatch, f"--gpu={gpu}", "--wait=0s", condition=missing)
+
+    assert result.exit_code == code, result.output
+    assert text in " ".join(result.output.split())

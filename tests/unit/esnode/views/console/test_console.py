@@ -156,6 +156,20 @@ async def test_an_action_needs_y_and_keeps_its_target_when_rows_move(backend):
 
 
 @on_asyncio
+async def test_gpu_is_drained_by_its_uuid(backend):
+    uuid = backend.documents["/status"]["gpus"][0]["uuid"]
+    notice = Condition.of("gpu_drained", "GPU 0 is drained: fan", uuid).describe()
+    backend.documents["/status"] |= {"cluster": {"node": "n1"}, "conditions": [notice]}
+    async with piloted(backend, screen="gpu", interval_seconds=300) as console:
+        await console.sees("GPU 0 is drained: fan")
+        await console.press("right", "d")
+        await console.sees("Drain GPU 0 of n1?")
+        await console.press("y")
+        await console.until(lambda: backend.commands)
+        assert backend.commands == [("cluster", "drain", "--wait=0s", f"--gpu={uuid}", "n1")]
+
+
+@on_asyncio
 async def test_readonly_hides_and_ignores_actions(backend):
     async with piloted(backend, is_readonly=True) as console:
         for keys in ("cd", "jm", "x", ("6", "right", "space")):

@@ -92,6 +92,14 @@ async def test_ignored_fault_of_a_peer_has_its_text_and_marks_its_gpu():
     assert "Ignored: thermal_slowdown" in visible_text(await pages.html("view=gpus"))
 
 
+async def test_drained_gpu_shows_its_reason_even_while_a_job_still_holds_it():
+    served = served_with_peer()
+    (gpu,) = served["/v1/cluster/gpus"]["gpus"]
+    gpu |= {"state": "busy", "availability": "in_use", "drain": "draining", "drain_reason": "fan"}
+
+    assert "Draining: fan" in visible_text(await pages_of(served).html("view=gpus"))
+
+
 async def test_headline_names_an_unmet_condition_of_the_guarantee():
     served = documents()
     unmet = {"kind": "node_silent", "severity": "warning", "problem": "a node is silent"}
