@@ -35,12 +35,13 @@ def test_gpu_drain_through_an_upgrade_a_rollback_and_another_upgrade(tmp_path, t
         words = (f"--state-dir={rack.state_dir(ONE)}", "cluster", "drain", TWO, "--gpu=0")
         refused = run_esnode(tmp_path, *words)
         assert refused.returncode == 2
-        assert f"{TWO} runs esnode 0.13.0, which cannot drain a single GPU" in refused.stderr
+        assert f"{TWO} runs esnode 0.13.0" in refused.stderr
+        assert "cannot drain a single GPU" in refused.stderr
         assert records(ONE) == before
 
         rack.run("cluster", "drain", ONE, "--gpu=1", "--reason=fan")
         eventually(lambda: assert_availability("free", "closed"))
-        assert "drained (fan)" in rack.run("gpus", on=TWO)
+        assert "drained (fan)" in rack.run("gpus", "--json", on=TWO)
 
         def assert_old_agent_is_informed():
             assert len(records(TWO)) == len(records(ONE))

@@ -129,6 +129,13 @@ def job_restarts_on_its_own_node(folder):
     assert f"would move to GPU {1 - index} of the same node" in preview, preview
     assert site.place("train") == ("n2", 1 - index)
 
+    for exit_code in (0, 0, 1):  # the restarts of a day are limited
+        _, index = site.place("train")
+        site.sign(f"cluster undrain n2 --gpu {1 - index}")
+        progress = site.sign(f"cluster drain n2 --gpu {index} --wait 30s", exit_code)
+        site.sleep(5)
+    assert "was tried 3 times within a day" in progress, progress
+
 
 def immovable_job_is_waited_for(folder):
     site = Site(folder)
@@ -151,6 +158,15 @@ def immovable_job_is_waited_for(folder):
     assert site.alerts() == {"gpu-drained": "info"}
     listing = site.run("gpus n2")
     assert (listing.exit_code, "faulty" in listing.stdout) == (0, True), listing.output
+
+    messages_count = len(server.chat)
+    server.stop()
+    server.start()
+    for _ in range(100):
+        conditions = server.agent._components.condition_monitor.conditions
+        assert "gpu_fault" not in {condition.kind for condition in conditions}
+        site.sleep(0.2)
+    assert not [line for line in server.chat[messages_count:] if "reset" in line]
 
     assert "a fault remains on n2: GPU" in site.sign(f"cluster undrain n2 --gpu {index}")
     site.sleep(5)
@@ -246,8 +262,6 @@ def only_node_of_a_rack_is_renamed(folder):
     # No member is left to take the old identity's watts, so the ledgers must be replaced.
     recovery = site.sign(f"{commands_in(refusal)[0]} --yes", exit_code=1)
     site.sign(f"{commands_in(recovery)[-1]} --yes")
-    site.sleep(10)
-    site.sign("power join m3 --yes")
 
     assert_one_slot_each(site, "r02")
 

@@ -282,8 +282,8 @@ class Evacuator:
         return held[0].reason if held else ""
 
     def _may_restart(self, job: Job, cause: Cause) -> bool:
-        if cause is Cause.DRAIN and not self.condition().drain_reason:  # only its GPU is drained
-            return self.may_restart_for_drain(job)
+        if cause is Cause.DRAIN:  # the conditions come last, because a drained queue can be long
+            return self.may_restart_for_drain(job) and not self.condition().drain_reason
         return cause in (Cause.HEAT, Cause.FAULT) and self._is_restartable(job)
 
     def may_restart_for_drain(self, job: Job) -> bool:

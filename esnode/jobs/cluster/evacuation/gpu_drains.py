@@ -32,7 +32,10 @@ class GpuDrains:
     """The setting `scheduler`."""
 
     def out_of_service(self) -> frozenset[str]:
-        """Return the UUIDs of the drained GPUs that nothing holds or can take."""
+        """Return the UUIDs of the drained GPUs that nothing is known to hold, or can take.
+
+        That includes a GPU that has not been read yet, or each restart would raise its alerts.
+        """
         drained = gpu_drain_reasons(self.peers)
         if not drained or self.scheduler != "none":
             return frozenset()
@@ -41,7 +44,8 @@ class GpuDrains:
     def conditions(self) -> Iterator[Condition]:
         """Yield a notice for each drained GPU, also if the node no longer has it."""
         drained = gpu_drain_reasons(self.peers)
-        unused = self.out_of_service()
+        # An operator resets a GPU on this notice, so it waits until the holders have been read.
+        unused = {uuid for uuid in self.out_of_service() if self._are_holders_read(uuid)}
         snapshot = self.work.snapshot
         indices = {gpu.uuid: gpu.index for gpu in (snapshot.gpus if drained and snapshot else ())}
         for uuid, reason in drained.items():
@@ -54,6 +58,16 @@ class GpuDrains:
                 state = f"is drained, but {self.scheduler.title()} still uses it"
             kind = ConditionKind.GPU_DRAINED if uuid in unused else ConditionKind.GPU_DRAINING
             yield replace(Condition.of(kind, f"{name} {state}: {reason}", uuid), cause=reason)
+
+    def _are_holders_read(self, uuid: str) -> bool:
+        snapshot = self.work.snapshot
+        if snapshot is None or not self.work.started.is_set():
+            return False
+        if gpu := next((gpu for gpu in snapshot.gpus if gpu.uuid == uuid), None):
+            return gpu.is_up is not None
+        return not any(
+            one.collector == "gpu" and one.state == "pending" for one in snapshot.sources
+        )
 
     def _held_gpus(self) -> set[str]:
         work = self.work

@@ -12,13 +12,14 @@ from cluster.status.condition_wire import decode_conditions, encode_conditions
 from esnode.agent.api.status import is_healthy
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.peers import PeerNode
+from esnode.model.readings.expected_gpus import ExpectedGpu, GpuExpectations
 from esnode.model.readings.gpu import GpuProcess
 from esnode.model.readings.ignoring.kinds import REFUSALS
 from esnode.views.text.free_gpus import drain_text
 from tests.support.builders.samples import source
 from tests.support.builders.snapshots import gpu_uuid
 from tests.support.harness.agent.ticked_agent import GPU, IDLE_GPU, TickedAgent
-from tests.unit.esnode.agent.test_gpu_fault_effects import effects, gpu, make_agent
+from tests.unit.esnode.agent.test_gpu_fault_effects import READ, effects, gpu, make_agent
 from tests.unit.esnode.agent.test_ignored_faults import (
     ALARMS,
     conditions,
@@ -43,6 +44,12 @@ def drains(monkeypatch):
     return reasons
 
 
+def started_agent(folder):
+    agent = TickedAgent(folder)
+    agent.node.work.started.set()  # no task reads the journal here
+    return agent
+
+
 def row(agent):
     return agent.node.migration.gpus._own_rows()[0]
 
@@ -56,7 +63,7 @@ def kinds(agent):
 
 
 def test_drained_gpu_gets_no_job_and_says_why_until_it_is_undrained(tmp_path, drains):
-    agent = TickedAgent(tmp_path)
+    agent = started_agent(tmp_path)
     agent.tick()
     assert not agent.pending_reason()
 
@@ -75,8 +82,34 @@ def test_drained_gpu_gets_no_job_and_says_why_until_it_is_undrained(tmp_path, dr
     assert (agent.pending_reason(), listed(agent), drain_text(row(agent))) == ("", [], "")
 
 
-def test_only_jobs_on_the_drained_gpu_must_leave(tmp_path, drains):
+def test_gpu_is_not_called_drained_before_its_holders_are_read(tmp_path, drains):
     agent = TickedAgent(tmp_path)
+    drains[GPU] = "sick"
+    unread = {"gpus": {}, "sources": (source(f"gpu:{GPU}", "pending"),)}
+
+    observe(agent, {})
+    assert listed(agent) == [("gpu_draining", "GPU 0 is being drained: sick")]  # by the journal
+
+    agent.node.work.started.set()
+    observe(agent, unread)
+    assert [kind for kind, _ in listed(agent)] == ["gpu_draining"]
+
+
+def test_missing_gpu_is_a_notice_while_it_is_drained(tmp_path, drains):
+    agent = started_agent(tmp_path)
+    gone = ExpectedGpu(uuid=gpu_uuid(7), index=7, name="H100", is_missing=True)
+    reading = {"gpu_expectations": GpuExpectations(gpus=(gone,), bus={}), "sources": READ}
+    observe(agent, reading)
+    assert kinds(agent) == {"gpu_missing"}
+
+    drains[gone.uuid] = "sent for repair"
+    observe(agent, reading)
+
+    assert (kinds(agent), notices(agent)) == (set(), {f"gpu_missing:{gone.uuid}"})
+
+
+def test_only_jobs_on_the_drained_gpu_must_leave(tmp_path, drains):
+    agent = started_agent(tmp_path)
     drains[GPU] = "fan noise"
     agent.tick()
     node = agent.node._components.condition_monitor.poll()
@@ -91,7 +124,7 @@ def test_only_jobs_on_the_drained_gpu_must_leave(tmp_path, drains):
 @pytest.mark.parametrize("cause", sorted(FAULTS.keys() - set(CONCERN_THE_NODE)))
 def test_fault_is_a_notice_while_the_gpu_is_out_of_service(tmp_path, drains, cause):
     kind, reading = FAULTS[cause]
-    agent = TickedAgent(tmp_path)
+    agent = started_agent(tmp_path)
     observe(agent, reading)
     before = kinds(agent), row(agent)["state"], agent.node._own_state(agent.snapshot)
     assert kind in kinds(agent)
@@ -119,7 +152,7 @@ def test_fault_is_a_notice_while_the_gpu_is_out_of_service(tmp_path, drains, cau
 @pytest.mark.parametrize("cause", CONCERN_THE_NODE)
 def test_heat_and_a_needed_reboot_stay_alerts(tmp_path, drains, cause):
     kind, reading = FAULTS[cause]
-    agent = TickedAgent(tmp_path)
+    agent = started_agent(tmp_path)
     observe(agent, reading)
     before = kinds(agent)
 
@@ -131,7 +164,7 @@ def test_heat_and_a_needed_reboot_stay_alerts(tmp_path, drains, cause):
 
 
 def test_fault_stays_an_alert_while_a_process_holds_the_gpu(tmp_path, drains):
-    agent = TickedAgent(tmp_path)
+    agent = started_agent(tmp_path)
     faulty = replace(IDLE_GPU, recovery_action=1)
     process = GpuProcess(pid=4711, kind="compute", name="python", memory_used_bytes=2**30)
     held = replace(faulty, processes=(process,))
@@ -145,10 +178,10 @@ def test_fault_stays_an_alert_while_a_process_holds_the_gpu(tmp_path, drains):
 
 
 def test_drain_of_a_replaced_card_closes_and_silences_no_other_gpu(tmp_path, drains):
-    agent = TickedAgent(tmp_path)
+    agent = started_agent(tmp_path)
     drains[gpu_uuid(7)] = "sick"
 
-    agent.tick()
+    observe(agent, {})
     assert not agent.pending_reason()
     assert listed(agent) == [("gpu_drained", f"{gpu_uuid(7)} is drained, and not present: sick")]
 
@@ -169,7 +202,7 @@ def test_under_slurm_the_drain_changes_no_alert_and_no_drain_of_the_node(tmp_pat
 
 
 def test_no_condition_of_a_guarantee_becomes_a_notice(tmp_path, drains):
-    agent = TickedAgent(tmp_path)
+    agent = started_agent(tmp_path)
     drains[GPU] = "sick"
     agent.tick()
 
