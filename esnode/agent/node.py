@@ -444,8 +444,8 @@ class Node:
                 nursery.start_soon(self.work.shut_down)
             await self.power.return_shares(stop)
         # A shutdown may have been requested during any wait. Its task then stops the agent.
-        if self._requested_stop is stop and self._components.usage_sender:
-            await self._components.usage_sender.finish()
+        if self._requested_stop is stop:
+            await self._components.finish_usage_copies()
         if self._requested_stop is stop:
             await self.insights.stop_notices.announce()
         if self._requested_stop is stop:

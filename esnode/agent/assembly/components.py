@@ -94,6 +94,12 @@ class Components:
         """Whether the site's scheduler keeps users' jobs from each other."""
         return self.slurm_privacy is not None and self.slurm_privacy.is_private
 
+    async def finish_usage_copies(self) -> None:
+        """Complete this node's copies on its peers. A failure must not hold up a stop."""
+        if self.usage_sender is not None:
+            with self.supervisor.guard("usage-sender"):
+                await self.usage_sender.finish()
+
     def _build_guardrails(self, config: Config) -> None:
         self.executor = make_executor(
             config, self.state_folder, self.emitter("control"), self._freeze_pause
@@ -272,7 +278,7 @@ class Components:
             folder.CopyFolder(self.state_folder), peers, lambda: self.cluster_rates.rates
         )
         self.cluster.serve(wire.USAGE_COPY, self.usage_holder.answer_update)
-        self.cluster.call_before_leaving(self.usage_sender.finish)
+        self.cluster.call_before_leaving(lambda user: self.finish_usage_copies())
 
     # Callbacks that lead to a component that is built later than their caller.
 

@@ -125,13 +125,16 @@ class CopyFolder:
     def _read(self, path: Path) -> CopyRecord | None:
         try:
             position = UsageStore(self._folder, name=path.name).position()
-            return msgspec.json.decode(position, type=CopyRecord) if position else None
-        except UsageLost:  # if its node still runs, that node sends the whole copy again
-            with _as_store_error():
-                path.with_name(path.name + DAMAGED_SUFFIX).unlink(missing_ok=True)
+            if position is not None:
+                return msgspec.json.decode(position, type=CopyRecord)
+        except UsageLost:
+            path = path.with_name(path.name + DAMAGED_SUFFIX)
+        except msgspec.DecodeError:  # perhaps from a newer release
             return None
-        except msgspec.DecodeError:
-            return None
+        # The file is damaged, or its first update failed. A running node sends all days again.
+        with _as_store_error():
+            path.unlink(missing_ok=True)
+        return None
 
 
 def _file_name(node: str, file: str) -> str:

@@ -77,6 +77,7 @@ class CopySender:
         self._failed_at: dict[NodeId, float] = {}
         """When each holder's silence was last added up."""
         self._searched_at = -math.inf
+        self._own_id: NodeId | None = None
         self._lock = trio.Lock()
         self._check = trio.CancelScope()
         self._thread = trio.CapacityLimiter(1)
@@ -89,8 +90,8 @@ class CopySender:
                 with trio.CancelScope() as self._check:
                     await self._update_due_copies()
 
-    async def finish(self, _user: str = "") -> None:
-        """Complete the copies, before the agent stops or a user makes the node leave."""
+    async def finish(self) -> None:
+        """Complete the copies, before the agent stops or the node leaves its cluster."""
         if not self._peers.members():
             return
         self._check.cancel()  # it may be waiting for a silent holder
@@ -106,6 +107,9 @@ class CopySender:
             return
         if self._saved is None:
             await self._load_holders()
+        if own.node_id != self._own_id:  # a new identity has no copy yet
+            self._own_id = own.node_id
+            self._due.clear()
         now = trio.current_time()
         if due := [node_id for node_id in self._holders if self._due.get(node_id, now) <= now]:
             await self._update_holders(due, now)
