@@ -109,12 +109,14 @@ def recover(
         timeout_seconds=seconds,
     )
     echo(
-        recovery_preview(plan.known, plan.power, plan.jobs, plan.missing),
+        recovery_preview(plan.known, plan.power, plan.jobs, plan.missing, plan.usage.kept),
         err=as_json or not dry_run,
     )
     document = plan.preview
     for text in stranded_job_notes(document):
         note(f"note: {one_line(text)}")
+    for text in plan.usage.warnings:
+        note(f"warning: {one_line(text)}")
     if not dry_run:
         names = ", ".join(node.label for node in plan.known if node.id in plan.off)
         confirm(f"Confirm that {names} is powered off, and recover?", is_sure=is_sure)
@@ -138,11 +140,12 @@ def recovery_preview(
     power: Mapping[KnownNode, Sequence[PowerRecovery]],
     jobs: Sequence[RecoveryJob],
     lost: Mapping[str, str],
+    usage: Mapping[str, str] | None = None,
 ) -> str:
     """Describe what happens to each dead node, which is a key of `power`.
 
     `known` lists all nodes, so that a replacement with the same name can be pointed out. `lost`
-    gives, by node id, the reason why a node's jobs are unknown.
+    gives, by node id, the reason why a node's jobs are unknown, and `usage` where its usage stays.
     """
     lines = []
     for node, steps in power.items():
@@ -157,6 +160,8 @@ def recovery_preview(
             lines.append(f"  note     {_REPLACEMENT_NOTE}")
         member = "remove from the cluster and free the name" if node.serial else "already removed"
         lines.append(f"  member   {member}")
+        if usage and node.id in usage:
+            lines.append(f"  usage    {usage[node.id]}")
         job_lines = [
             f"  job      {_job_label(job)}: {one_line(job_action(job))}"
             for job in jobs

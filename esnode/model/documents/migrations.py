@@ -347,6 +347,8 @@ class RecoveredNode(TypedDict):
     name: str
     missing_jobs: str | None
     """A warning that the node had more jobs than are known."""
+    usage: NotRequired[str | None]
+    """Where the usage report still finds the node's usage; null if nowhere, or unknown."""
 
 
 class RecoveryResult(TypedDict):
@@ -360,3 +362,5 @@ class RecoveryResult(TypedDict):
     stranded_jobs_unknown_on: NotRequired[list[str]]
     """The nodes that did not list their stranded jobs."""
     power_errors: list[str]
+    usage_warnings: NotRequired[list[str]]
+    """The usage whose last copy goes with these nodes."""

@@ -57,6 +57,7 @@ from esnode.sdk.cluster.recovery_power import (
     recover_power,
     wait_for_replacements,
 )
+from esnode.sdk.cluster.recovery_usage import UsageOutlook, fetch_usage_outlook
 from esnode.sdk.jobs.gpu_drains import GpuDrainPlan, plan_inherited_drains
 
 SCHEMA = "esnode.recovery/1"
@@ -117,6 +118,7 @@ class RecoveryPlan(Plan):
     jobs: tuple[RecoveryJob, ...]
     missing: Mapping[str, str]
     """By node ID: a warning that the node had more jobs than are known."""
+    usage: UsageOutlook
     evidence: str
     _stranded_jobs: tuple[StrandedJob, ...] = ()
     _stranded_jobs_unknown_on: tuple[str, ...] = ()
@@ -127,7 +129,12 @@ class RecoveryPlan(Plan):
         """The document of a dry run."""
         errors = [step.error for steps in self.power.values() for step in steps if step.error]
         nodes: list[RecoveredNode] = [
-            {"id": node.id, "name": node.name, "missing_jobs": self.missing.get(node.id)}
+            {
+                "id": node.id,
+                "name": node.name,
+                "missing_jobs": self.missing.get(node.id),
+                "usage": self.usage.kept.get(node.id),
+            }
             for node in self.power
         ]
         jobs = [cast("RecoveredJob", {**job, "is_recovered": False}) for job in self.jobs]
@@ -139,6 +146,7 @@ class RecoveryPlan(Plan):
             "stranded_jobs": list(self._stranded_jobs),
             "stranded_jobs_unknown_on": list(self._stranded_jobs_unknown_on),
             "power_errors": errors,
+            "usage_warnings": list(self.usage.warnings),
         }
 
     def _execute(self, run: Run) -> bool:
@@ -225,6 +233,7 @@ def plan_recovery(
         (job["to_node"], f"job {job['id']} ({job['name']}): {job_action(job)}")
         for job in plan["jobs"]
     ]
+    usage = fetch_usage_outlook(session.endpoint, [node.id for node in dead])
     power_steps = [step for steps in power.values() for step in steps]
     gpu_drains = tuple(
         drain
@@ -244,6 +253,7 @@ def plan_recovery(
             *(line for to_node, line in jobs if not to_node),
             *(step.error for step in power_steps if step.error),
             *missing.values(),
+            *usage.warnings,
             *stranded_job_notes(plan),
         ),
         log_heads=log_heads(context.log),
@@ -253,6 +263,7 @@ def plan_recovery(
         off=off,
         jobs=tuple(plan["jobs"]),
         missing=missing,
+        usage=usage,
         evidence=evidence,
         _gpu_drains=gpu_drains,
         _stranded_jobs=tuple(plan.get("stranded_jobs", ())),
