@@ -98,6 +98,7 @@ def check_report(life: Cluster, outcome: Outcome) -> None:
     if outcome.exit_code:
         return
     rows = {row["name"]: row["energy_kilowatt_hours"] or 0 for row in outcome.document["rows"]}
+    copied = {copy["name"] for copy in outcome.document["copies"]} & life.destroyed.keys()
     for name, server in (life.servers | life.destroyed).items():
         if life.expected.informed(name) < server.joined_seconds:
             continue  # the others may not know it
@@ -108,12 +109,9 @@ def check_report(life: Cluster, outcome: Outcome) -> None:
         is_from_earlier = earlier_joules > 0 and true_joules == 0
         lag_joules = _UNREAD_SECONDS * MODEL.limit_max_watts * len(server.hardware.gpus)
         is_omitted = name in life.destroyed and name not in rows and not is_from_earlier
-        if (
-            is_omitted
-            or not true_joules - server.unrecorded_joules - lag_joules
-            <= joules
-            <= true_joules * 1.02
-        ):
+        # The report says where a removed server's copy ends. `usage_checks` checks that usage.
+        least_joules = 0 if name in copied else true_joules - server.unrecorded_joules - lag_joules
+        if is_omitted or not least_joules <= joules <= true_joules * 1.02:
             life.fail(
                 "true-report",
                 f"a complete report has {joules / 1000:.1f} kJ for {name}, which used "

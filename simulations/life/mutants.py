@@ -37,6 +37,18 @@ def _check_only_live_members() -> None:
     _wrap("esnode.federation.member_versions:MemberVersions.update", only_live)
 
 
+_COPIES = "esnode.insights.accounting.copies"
+_FILE_INDEX = f"{_COPIES}.selection:FileIndex"
+
+
+def _count_copies_of_older_agents() -> None:
+    def only_named_files(init: Callable[..., None], index: Any, pages: Mapping[str, Any]) -> None:
+        init(index, pages)
+        index.owners = {file: node for file, node in index.owners.items() if pages[node].file}
+
+    _wrap(f"{_FILE_INDEX}.__init__", only_named_files)
+
+
 def _ignore_rows() -> None:
     _wrap(
         "cluster.power.domain:PowerDomain.ceiling_watts",
@@ -364,6 +376,21 @@ MUTANTS: Mapping[str, Mutant] = {
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",
         inject=_returning("esnode.insights.accounting.recorder:UsageRecorder._note_loss", None),
+    ),
+    "usage-copy-beside-its-file": Mutant(
+        summary="a report counts a copy although its node answers",
+        inject=lambda: patch(f"{_FILE_INDEX}.ownerless", lambda index: [*index._copies.values()]),
+    ),
+    "rolled-back-usage-twice": Mutant(
+        summary="a report counts the copy of an older agent, which does not name its file",
+        inject=_count_copies_of_older_agents,
+    ),
+    "usage-copies-unread": Mutant(
+        summary="a report reads no copies", inject=_returning(f"{_FILE_INDEX}.ownerless", [])
+    ),
+    "stop-leaves-copy-behind": Mutant(
+        summary="an agent stops without completing its copies",
+        inject=lambda: patch(f"{_COPIES}.sender:CopySender.finish", do_nothing),
     ),
     "throttled-draw-is-demand": Mutant(
         summary="a throttled GPU's demand is its draw", inject=_take_throttled_draw_for_demand

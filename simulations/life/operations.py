@@ -20,6 +20,7 @@ from simulations.life.expectations import Job, Limit
 from simulations.life.hardware import CHECKPOINT_FOLDER, MODEL
 from simulations.life.invariants import MARGIN_RATIO
 from simulations.life.server import Server
+from simulations.life.usage_checks import checked_report
 
 NODES = ("n1", "n2", "n3", SPARE)
 JOBS = ("a", "b", "c", "d", "once", "timed")
@@ -491,7 +492,7 @@ def migrate(life: Cluster, job: str, to: str) -> None:
 @operation("usage", 2, node=NODES)
 def report(life: Cluster, node: str) -> None:
     """Ask for the usage report."""
-    claims.check_report(life, life.run(life.running(node), "report --by node --json"))
+    checked_report(life, life.running(node))
 
 
 @operation("usage", 1, node=NODES)

@@ -17,7 +17,9 @@ from urllib.parse import urlsplit
 
 import structlog
 import trio
+from msgspec import UNSET
 
+from cluster.base.errors import PeerFault
 from cluster.gossip.settings import GossipSettings
 from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
 from cluster.node.host import HostSettings
@@ -31,11 +33,14 @@ from esnode.control.alerts.formats import Message
 from esnode.control.alerts.post import Answer
 from esnode.control.cooling.policy import ThermalSettings
 from esnode.drivers.simulated.driver import SimulatedGpus
+from esnode.insights.accounting.copies import sender
 from simulations.life import http, network
 from simulations.life.loop import Loop
 from simulations.life.server import CURRENT, Server
 
 START_UNIX_SECONDS = 1_800_003_600.0
+USAGE_LAG_SECONDS = 30
+"""How far a copy of usage may be behind. A life is short, so copies are ten times as frequent."""
 _UPTIME_SECONDS = 1000.0
 _THERMAL = ThermalSettings(
     reset_seconds=4.0,
@@ -99,6 +104,9 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "esnode.agent.node:serve_gate_reason": do_nothing,
         "esnode.client:_send": partial(_send, servers),
         "esnode.control.alerts.delivery:post": _post_to_chat,
+        # Copies of usage
+        "esnode.insights.accounting.copies.sender:UPDATE_SECONDS": sender.UPDATE_SECONDS / 10,
+        "esnode.insights.accounting.copies.sender:CHECK_SECONDS": sender.CHECK_SECONDS / 10,
         # Less CPU time
         "esnode.telemetry.registry:_with_gpu_detail": lambda planned, *_: tuple(planned),
         "esnode.power.node.governor:POLL_SECONDS": 0.5,
@@ -111,6 +119,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         patch(target, value)
     _hash_instead_of_signing()
     _date_damage_in_virtual_time()
+    _take_usage_copies_from_older_agents()
     _capture_log(on_error)
     return loop
 
@@ -242,6 +251,30 @@ def _date_damage_in_virtual_time() -> None:
 
     target = "esnode.insights.accounting.store:UsageStore.damaged_unix_seconds"
     by_the_kernel = patch(target, damaged_unix_seconds)
+
+
+def _take_usage_copies_from_older_agents() -> None:
+    """An agent that pretends to be older answers its peers about usage as 0.13.0 does."""
+
+    async def send(*given: object) -> None:
+        if not CURRENT.get().server.old_version:
+            await real_send(*given)
+
+    async def hold(*given: object) -> object:
+        if CURRENT.get().server.old_version:
+            raise PeerFault("unknown request")
+        return await real_hold(*given)
+
+    async def answer(api: object, peer: object, query: Any) -> object:
+        page = await real_answer(api, peer, query)
+        if CURRENT.get().server.old_version:
+            page.file = page.copies = page.node_cost = UNSET
+        return page
+
+    copies = "esnode.insights.accounting.copies"
+    real_send = patch(f"{copies}.sender:CopySender._update_due_copies", send)
+    real_hold = patch(f"{copies}.holder:CopyHolder.answer_update", hold)
+    real_answer = patch("esnode.agent.api.routes.report:ReportApi.answer", answer)
 
 
 def _hash_instead_of_signing() -> None:

@@ -22,6 +22,7 @@ from simulations.life import (  # noqa: F401  # each registers its operations
     sharing_operations,
     site_age_operations,
     slow_fault_operations,
+    usage_operations,
     wait_operations,
     wiring_operations,
 )
@@ -49,6 +50,7 @@ _RARE_FEATURES = {
     "site-age": 0.1,
     "slow-faults": 0.1,
     "sweeps": 0.1,
+    "usage-copies": 0.1,
 }
 _JOINT_FEATURES = (
     "base", "calibration", "heat", "jobs", "join", "keys", "ledgers", "limits", "losses", "modes",
