@@ -2,6 +2,7 @@
 
 Where the hardware tells what to expect, a fault shows from the first reading. Any other part is
 compared with its own best in this boot, so a narrow slot or an unused port raises nothing.
+A GPU's links are also compared with earlier boots, as long as the same GPUs are in the same slots.
 
 Some BMCs rate an empty fan header like a dead fan (netdata/netdata, pull request 4141). So a fan is
 a fault only if it has been seen to turn, in any boot.
@@ -18,7 +19,7 @@ from cluster.base.structs import dataclass
 from cluster.status.conditions import Condition, ConditionKind
 from esnode.base.state_file import StateFile
 from esnode.model.readings.snapshot import Snapshot
-from esnode.telemetry.part_health import ROTATION, ErrorCount, Level, Part, part_figures
+from esnode.telemetry.part_health import ROTATION, ErrorCount, Level, Part, gpu_layout, part_figures
 
 LASTING_SECONDS = 60.0
 _CHECK_SECONDS = 5.0
@@ -28,6 +29,8 @@ _MINUTE_SECONDS = 60.0
 _WINDOW_MINUTES = 10
 _BAD_MINUTES_MIN = 3
 _RETRY_SECONDS = 30.0
+_LAYOUTS_MAX = 24
+"""A driver that starts slowly shows several partial layouts, which must not displace the whole."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,6 +39,8 @@ class _StoredLevels:
     best: dict[str, float] = field(default_factory=dict)
     turned_fans: tuple[str, ...] = ()
     """The keys of the fans that have turned, in this boot or an earlier one."""
+    gpu_best: dict[str, dict[str, float]] = field(default_factory=dict)
+    """By `gpu_layout`, the most recent last: the best levels of the GPUs' links in any boot."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -66,6 +71,8 @@ class DeclineMonitor:
         self._file = StateFile(state_folder / "hardware-levels.json", _StoredLevels)
         self._read_boot_id = read_boot_id
         self._best: dict[str, float] = {}
+        self._gpu_best: dict[str, dict[str, float]] = {}
+        self._layout: str | None = None
         self._turned_fans: set[str] = set()
         self._declines: dict[str, _Decline] = {}
         self._errors: dict[str, _ErrorHistory] = {}
@@ -78,6 +85,10 @@ class DeclineMonitor:
         boot_id = await trio.to_thread.run_sync(self._read_boot_id)
         # Agents before 0.11.0 store only the levels.
         self._turned_fans.update(stored.turned_fans, filter(_is_fan, stored.best))
+        self._gpu_best = stored.gpu_best | {
+            layout: best | stored.gpu_best.get(layout, {})
+            for layout, best in self._gpu_best.items()
+        }
         if stored.boot_id == boot_id:
             for key, value in stored.best.items():
                 self._best[key] = max(value, self._best.get(key, value))
@@ -85,7 +96,10 @@ class DeclineMonitor:
             await self._changed.wait()
             self._changed = trio.Event()
             levels = _StoredLevels(
-                boot_id=boot_id, best=dict(self._best), turned_fans=tuple(sorted(self._turned_fans))
+                boot_id=boot_id,
+                best=dict(self._best),
+                turned_fans=tuple(sorted(self._turned_fans)),
+                gpu_best={layout: dict(best) for layout, best in self._gpu_best.items()},
             )
             if not await self._file.save(levels):
                 await trio.sleep(_RETRY_SECONDS)
@@ -98,6 +112,8 @@ class DeclineMonitor:
         if elapsed_seconds < _CHECK_SECONDS:
             return
         self._checked_at_seconds = now
+        # A missed reading of one GPU must not end the condition of another.
+        self._layout = gpu_layout(snapshot) or self._layout
         for figure in part_figures(snapshot):
             key = f"{figure.part.subject} {figure.what}"
             if decline := self._declines.get(key):
@@ -137,7 +153,8 @@ class DeclineMonitor:
         if value != best and (level.value is None or value > best):
             best = self._best[key] = value
             self._changed.set()
-        expected = max(best, level.expected)
+        earlier = self._best_of_all_boots(key, value) if level.earlier_template else 0.0
+        expected = max(best, level.expected, earlier)
         if level.value is None or value >= expected:
             self._declines.pop(key, None)
         elif level.is_conclusive:
@@ -145,9 +162,22 @@ class DeclineMonitor:
             decline.seconds += elapsed_seconds
             if decline.seconds > LASTING_SECONDS:
                 template = level.template
-                if expected > best and level.expected_template:
+                if earlier > max(best, level.expected):
+                    template = level.earlier_template
+                elif expected > best and level.expected_template:
                     template = level.expected_template
                 decline.text = template.format(what=level.what, value=value, best=expected)
+
+    def _best_of_all_boots(self, key: str, value: float) -> float:
+        """Record a level of a GPU's link, and return its best under the present layout."""
+        if self._layout is None:
+            return 0.0
+        best = self._gpu_best[self._layout] = self._gpu_best.pop(self._layout, {})
+        if value > best.get(key, 0.0):
+            best[key] = value
+            self._gpu_best = dict(list(self._gpu_best.items())[-_LAYOUTS_MAX:])
+            self._changed.set()
+        return best.get(key, 0.0)
 
     def _count(self, key: str, errors: ErrorCount, now: float) -> None:
         if errors.total is None:

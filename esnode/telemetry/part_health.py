@@ -4,6 +4,7 @@ A figure has an expected value where the hardware itself tells one. The GPUs on 
 wired alike, so the best of them tells what the others should have.
 """
 
+import hashlib
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -55,6 +56,8 @@ class Level(NamedTuple):
     """What a healthy part has, if that is known without an earlier reading."""
     expected_template: str = ""
     """Replaces `template` if the part was never seen at the expected value."""
+    earlier_template: str = ""
+    """Set if the part should be as good as in earlier boots with the same `gpu_layout`."""
 
 
 class ErrorCount(NamedTuple):
@@ -73,7 +76,7 @@ def part_figures(snapshot: Snapshot) -> Iterator[Level | ErrorCount]:
         part = Part(gpu.uuid, f"GPU {gpu.index}")
         alike = [other for other in switched if _model(other) == _model(gpu)]
         yield from _pcie(part, gpu, alike)
-        yield from _nvlink(part, gpu, alike)
+        yield from _nvlink(part, gpu, alike, _are_links_trained(gpu, snapshot))
     yield from _fabric_manager(snapshot)
     yield from _interfaces(snapshot)
     yield from _infiniband(snapshot)
@@ -94,6 +97,21 @@ def part_figures(snapshot: Snapshot) -> Iterator[Level | ErrorCount]:
             part = Part(device.device, f"PCIe device {device.device}")
             yield ErrorCount(part, "uncorrected errors", device.nonfatal_errors_total)
             yield ErrorCount(part, "fatal errors", device.fatal_errors_total)
+
+
+def gpu_layout(snapshot: Snapshot) -> str | None:
+    """Return a digest of which GPU is in which slot, and in MIG mode; None unless all answer.
+
+    A card that was moved, added, removed or split can change the links of the others on purpose.
+    """
+    places = []
+    for gpu in snapshot.gpus:
+        if gpu.reading is None or gpu.reading.identity.pci_bus_id is None:
+            return None
+        places.append((gpu.uuid, gpu.reading.identity.pci_bus_id, bool(gpu.reading.is_mig_enabled)))
+    hidden = snapshot.gpu_inventory.hidden if snapshot.gpu_inventory else ()
+    places += [(identity.uuid, identity.pci_bus_id or "", False) for identity in hidden]
+    return hashlib.sha256(repr(sorted(places)).encode()).hexdigest()[:16] if places else None
 
 
 def _gpus_on_switches(snapshot: Snapshot) -> Sequence[GpuState]:
@@ -122,6 +140,7 @@ def _pcie(part: Part, gpu: GpuState, alike: Sequence[GpuState]) -> Iterator[Leve
             is_conclusive=is_conclusive,
             expected=max((other.pcie_link_generation or 0 for other in others), default=0),
             expected_template="the PCIe generation is {value:g}, and another GPU's is {best:g}",
+            earlier_template="the PCIe generation is {value:g}, and was {best:g} before a reboot",
         )
     if width := reading.pcie_link_width:
         yield Level(
@@ -132,13 +151,26 @@ def _pcie(part: Part, gpu: GpuState, alike: Sequence[GpuState]) -> Iterator[Leve
             is_conclusive,
             expected=max((other.pcie_link_width or 0 for other in others), default=0),
             expected_template="the PCIe link has {value:g} lanes, and another GPU's has {best:g}",
+            earlier_template="the PCIe link has {value:g} lanes, and had {best:g} before a reboot",
         )
     is_pcie_6 = (generation or 0) >= 6
     replays_min = _PCIE_6_REPLAYS_PER_MINUTE_MIN if is_pcie_6 else _REPLAYS_PER_MINUTE_MIN
     yield ErrorCount(part, "PCIe replays", reading.pcie_replays_total, replays_min)
 
 
-def _nvlink(part: Part, gpu: GpuState, alike: Sequence[GpuState]) -> Iterator[Level | ErrorCount]:
+def _are_links_trained(gpu: GpuState, snapshot: Snapshot) -> bool:
+    """Whether the GPU's NVLinks should be up. Behind NVSwitches, they wait for Fabric Manager."""
+    inventory = snapshot.gpu_inventory
+    if gpu.detail is None or (inventory and inventory.is_nvlink_disabled):
+        return False
+    if gpu.detail.fabric:
+        return gpu.detail.fabric.is_ready
+    return _count_links_up(gpu.detail) > 0 or not (inventory and inventory.has_nvswitches)
+
+
+def _nvlink(
+    part: Part, gpu: GpuState, alike: Sequence[GpuState], is_trained: bool
+) -> Iterator[Level | ErrorCount]:
     if gpu.reading is None or (detail := gpu.detail) is None:
         return
     if gpu.reading.is_mig_enabled:  # MIG switches NVLink off
@@ -146,11 +178,13 @@ def _nvlink(part: Part, gpu: GpuState, alike: Sequence[GpuState]) -> Iterator[Le
         yield Level(part, "fabric", None)
         return
     if detail.links and all(link.state for link in detail.links):
+        template = "{value:g} of {best:g} NVLinks are up"
         yield Level(
             part,
             "NVLinks",
             _count_links_up(detail),
-            "{value:g} of {best:g} NVLinks are up",
+            template,
+            earlier_template=template if is_trained else "",
             expected=max((_count_links_up(one.detail) for one in alike if one.detail), default=0),
         )
     if detail.fabric and detail.fabric.is_ready and detail.fabric.problems is not None:

@@ -145,6 +145,17 @@ class Hardware:
         """Change the machine."""
         self._machine = apply_event(self._machine, event, self.clocks.now_seconds())
 
+    def pull_last_gpu(self) -> Gpu:
+        """Take a card out of a server that is off."""
+        *others, last = self.gpus
+        self._machine = replace(self._machine, gpus=tuple(others))
+        return last
+
+    def insert_gpu(self, gpu: Gpu) -> None:
+        """Put a pulled card back."""
+        gpus = (*self.gpus, gpu)
+        self._machine = replace(self._machine, gpus=gpus)
+
     def update_loads(self) -> None:
         """Load each GPU with its job, or else with the background work."""
         running = self.running

@@ -520,6 +520,16 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="an agent starts with the configured reserve",
         inject=_returning("esnode.power.measure.chassis:NodeChassis.inherit_reserve", None),
     ),
+    "gpus-forgotten-at-boot": Mutant(
+        summary="an agent expects only the GPUs that it finds",
+        inject=lambda: patch(
+            "esnode.agent.expected_gpus:ExpectedGpus.with_expectations", lambda _, reading: reading
+        ),
+    ),
+    "acceptance-keeps-gpu-count": Mutant(
+        summary="power control still waits for a GPU whose removal was accepted",
+        inject=_returning("esnode.agent.api.routes.expected_gpus:forget_gpu_count", None),
+    ),
     "reboot-unnoticed": Mutant(
         summary="a process of a later boot holds a job back",
         inject=_returning("esnode.jobs.process.runner:JobRunner.has_rebooted", False),

@@ -33,6 +33,12 @@ BUSY = "load n1 1.0; load n2 1.0; load n3 1.0"
 FAULTS = {
     "cluster-price-unread": (TWO_NODES, "wait 3; set-price n1 0.25 restart", "cluster-price"),
     "crashes-uncounted": (TWO_NODES, "wait 3; crash-loop n1 d", "crash-loop"),
+    "gpus-forgotten-at-boot": (TWO_GPUS_EACH, "boot-without-gpu n1 repair", "missing-gpu"),
+    "acceptance-keeps-gpu-count": (
+        TWO_GPUS_EACH,
+        f"{BUDGET}; boot-without-gpu n1 accept",
+        "missing-gpu",
+    ),
     "clock-step-ends-limit": (TWO_NODES, f"{BUDGET}; wait 30; wrong-clock n1 7200", "bound"),
     "supplies-never-fail": (TWO_RACKS, f"{BUSY}; cable n1 even 2 none bank strict", "true-exit"),
     "phases-not-rotated": (
@@ -225,6 +231,7 @@ SLOW_FAULTS = [
     "wait-hides-failures",
     "wait-stays-on-one-node",
     "restart-forgets-reserve",
+    "acceptance-keeps-gpu-count",
 ]
 MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cases(SLOW_FAULTS)]
 

@@ -87,6 +87,7 @@ FAULT_EXAMPLES = (
   ecc corrected|uncorrected COUNT   memory errors
   nvlink COUNT                      CRC errors on its first NVLink
   lost                              the GPU falls off the bus
+  missing                           the driver no longer counts the GPU, even after a reboot
   hang                              reads of the GPU block until it is cleared
   refuse-limit                      power limits are refused and the old one stays
   forget-limit                      the limit is back at its default, as after a driver reload

@@ -19,6 +19,7 @@ from esnode.drivers.simulated.machine import (
     FORGET_LIMIT,
     LOST,
     METER_STUCK,
+    MISSING,
     NVLINK,
     POWER_BRAKE,
     REFUSE_LIMIT,
@@ -319,7 +320,9 @@ def _restart(gpu: Gpu, machine: Machine, event: Rebooted, *, keeps_limit: bool) 
         temperature_celsius=fresh.temperature_celsius if is_cold else gpu.temperature_celsius,
         cooling_ratio=gpu.cooling_ratio,
         faults=tuple(
-            fault for fault in gpu.faults if fault in (REFUSE_LIMIT, SUPPLY_FAILED, POWER_BRAKE)
+            fault
+            for fault in gpu.faults
+            if fault in (REFUSE_LIMIT, SUPPLY_FAILED, POWER_BRAKE, MISSING)
         ),
         mig_profiles=gpu.mig_profiles,
         ecc_corrected_aggregate_total=gpu.ecc_corrected_aggregate_total,

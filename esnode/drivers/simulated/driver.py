@@ -16,6 +16,7 @@ from esnode.drivers.simulated.detail import read_detail
 from esnode.drivers.simulated.machine import (
     HANG,
     METER_LOST,
+    MISSING,
     SUPPLY_FAILED,
     ChangeRefused,
     ClockLimitSet,
@@ -160,9 +161,10 @@ class SimulatedGpus:
         machine = self._now()
         self._identities = {gpu.uuid: identify(machine, gpu) for gpu in machine.gpus}
         answering = tuple(gpu for gpu in machine.gpus if not gpu.is_lost)
+        counted = [gpu for gpu in machine.gpus if MISSING not in gpu.faults]
         lost = tuple(
             Absence(what=f"gpu:{gpu.index}", reason=_why_lost(gpu))
-            for gpu in machine.gpus
+            for gpu in counted
             if gpu.is_lost
         )
         return GpuInventory(
@@ -175,7 +177,7 @@ class SimulatedGpus:
             absent=tuple(
                 Absence(what="simulated hardware", reason=repair) for repair in self.repairs
             ),
-            found_count=len(machine.gpus),
+            found_count=len(counted),
         )
 
     def read(self, gpu: GpuIdentity) -> GpuReading:

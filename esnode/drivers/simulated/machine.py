@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 from cluster.base.structs import dataclass
 
 LOST = "lost"
+MISSING = "missing"
 HANG = "hang"
 REFUSE_LIMIT = "refuse-limit"
 FORGET_LIMIT = "forget-limit"
@@ -31,6 +32,7 @@ CLEAR = "clear"
 
 STANDING_FAULTS = (
     LOST,
+    MISSING,
     HANG,
     REFUSE_LIMIT,
     SENSOR_STUCK,
@@ -157,7 +159,7 @@ class Gpu:
     @property
     def is_lost(self) -> bool:
         """Whether the device has left the bus, by a fault or by its own thermal shutdown."""
-        return self.is_shut_down or LOST in self.faults
+        return self.is_shut_down or LOST in self.faults or MISSING in self.faults
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

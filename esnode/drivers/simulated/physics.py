@@ -17,7 +17,7 @@ import math
 from msgspec import UNSET
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers.simulated.machine import HIGH_FLOOR, LOST, POWER_BRAKE, Gpu, Machine
+from esnode.drivers.simulated.machine import HIGH_FLOOR, LOST, MISSING, POWER_BRAKE, Gpu, Machine
 from esnode.drivers.simulated.parts import (
     COMPUTE,
     CURVES,
@@ -83,7 +83,7 @@ def full_demand_watts(gpu: Gpu, kind: str) -> float:
 def demanded_watts(gpu: Gpu) -> float:
     """Return the unthrottled draw of the current load. A lost GPU idles."""
     _, variation = board(gpu)
-    if gpu.is_shut_down:
+    if gpu.is_shut_down or MISSING in gpu.faults:
         return 0.0
     if LOST in gpu.faults:
         return variation.idle_watts

@@ -5,6 +5,7 @@ The clock is virtual.
 """
 
 import os
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -39,13 +40,21 @@ MARGIN_PPM = 30_000
 TICK_SECONDS = 5.0
 
 
+async def _run_inline(call: Callable[..., Any], *arguments: Any, **_: Any) -> Any:
+    """Replace `trio.to_thread.run_sync`, because a virtual clock does not wait for a thread."""
+    await trio.lowlevel.checkpoint()
+    return call(*arguments)
+
+
 class InlineAgent:
     """An in-process agent.
 
     Create it in a trio task. `folder` has the machine's `sys` and `proc`.
     """
 
-    def __init__(self, folder: Path, patch: pytest.MonkeyPatch, nursery: trio.Nursery) -> None:
+    def __init__(
+        self, folder: Path, patch: pytest.MonkeyPatch, nursery: trio.Nursery, **settings: Any
+    ) -> None:
         self.file_errors: dict[str, int] = {}
         self.opened_files: set[str] = set()
         self._patch = patch
@@ -59,7 +68,7 @@ class InlineAgent:
         patch.setattr(power_factory, "_static_reason", lambda *_: "")  # as for root
         patch.setattr(power_factory, "ephemeral_reason", lambda _: None)
         paths = {"sysfs_path": str(folder / "sys"), "procfs_path": str(folder / "proc")}
-        self._ticked = TickedAgent(folder / "state", **paths)
+        self._ticked = TickedAgent(folder / "state", **paths, **settings)
         (folder / "state/power").mkdir(parents=True, exist_ok=True)
         self.node = self._ticked.node
         self.writer = self.node.power.limits.writer
@@ -71,6 +80,9 @@ class InlineAgent:
         gpus = tuple(one for one in plan.collectors if one.collector.name.startswith("gpu"))
         patch.setattr(gpu_detail, "LISTING_WAIT_SECONDS", 0)  # a wait in real time
         nursery.start_soon(self._collection.run, replace(plan, collectors=gpus))
+        patch.setattr(trio.to_thread, "run_sync", _run_inline)
+        for name in ("expected-gpus", "hardware"):
+            nursery.start_soon(self.node._controllers[name].run)
 
     def _open_file(self, path: Any, flags: int, mode: int = 0o777) -> int:
         self.opened_files.add(str(path))
@@ -105,8 +117,9 @@ class InlineAgent:
         """
         await trio.sleep(TICK_SECONDS)
         now = self._ticked.now = trio.current_time()
-        self.snapshot = self.node._pipeline.tick(self._collection.reading(), now=now).snapshot
-        for name in ("thermal", "hardware", "conditions", "jobs"):
+        reading = self.node._components.expected_gpus.with_expectations(self._collection.reading())
+        self.snapshot = self.node._pipeline.tick(reading, now=now).snapshot
+        for name in ("thermal", "hardware", "expected-gpus", "conditions", "jobs"):
             self.node._controllers[name].observe(self.snapshot)
 
     def status(self) -> dict[str, Any]:
