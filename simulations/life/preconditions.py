@@ -393,7 +393,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "give-slot": (_budget, _newcomer),
     "destroy": (_connected,),
     "drain-gpu": (_running,),
-    "rename": (_peers, _enforcing, _vacant),
+    "rename": (_peers, _enforcing, _jobless),
     "recover": (_loss,),
     "up": (_stopped,),
     "node-meter": (_changed_meter,),

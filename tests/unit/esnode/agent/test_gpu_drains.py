@@ -97,8 +97,9 @@ def test_gpu_is_not_called_drained_before_its_holders_are_read(tmp_path, drains)
 
 def test_missing_gpu_is_a_notice_while_it_is_drained(tmp_path, drains):
     agent = started_agent(tmp_path)
+    present = ExpectedGpu(uuid=GPU, index=0, name="H100")
     gone = ExpectedGpu(uuid=gpu_uuid(7), index=7, name="H100", is_missing=True)
-    reading = {"gpu_expectations": GpuExpectations(gpus=(gone,), bus={}), "sources": READ}
+    reading = {"gpu_expectations": GpuExpectations(gpus=(present, gone), bus={}), "sources": READ}
     observe(agent, reading)
     assert kinds(agent) == {"gpu_missing"}
 
