@@ -52,7 +52,8 @@ class HistoryKeys(MeterKeys):
     enable_accounting: bool = key(
         True,
         BOOLEAN,
-        "Record each job's GPU time and energy for `esnode report`: 90 days, at most 64 MiB.",
+        "Record each job's GPU time and energy for `esnode report`: 90 days, at most 64 MiB. In a "
+        "cluster, also exchange copies of that usage with peers, and hold up to 512 MiB of them.",
     )
     kubernetes_api_url: str = key(
         "auto",
