@@ -36,8 +36,11 @@ def test_missing_gpu_is_seen_by_the_last_release_and_outlasts_a_rollback(tmp_pat
             token = run("n1", "cluster", "invite", "--rack=r01", **old).stdout.strip()
             run("n2", "cluster", "join", token, "--name=n2").check_returncode()
             levels = tmp_path / "n2/hardware-levels.json"
-            wait_until(levels.exists, seconds=30, why="the links are stored")
-            assert json.loads(levels.read_text())["data"]["gpu_best"]
+            wait_until(
+                lambda: levels.exists() and json.loads(levels.read_text())["data"]["gpu_best"],
+                seconds=30,
+                why="the GPUs' links are stored",
+            )
             second.end()
         run("n2", "simulated", "fault", "3", "missing").check_returncode()
         run("n2", "simulated", "reboot").check_returncode()
@@ -55,7 +58,9 @@ def test_missing_gpu_is_seen_by_the_last_release_and_outlasts_a_rollback(tmp_pat
         record = (tmp_path / "n2/expected-gpus.json").read_bytes()
         with agent("n2", **old) as second:
             assert release.is_running(second)
-            wait_until(lambda: run("n2", "status", **old).returncode == 0, why="it is healthy")
+            wait_until(
+                lambda: run("n2", "status", **old).returncode == 0, seconds=30, why="it is healthy"
+            )
             assert not second.events("controller_failed")
             second.end()
         assert (tmp_path / "n2/expected-gpus.json").read_bytes() == record

@@ -106,15 +106,22 @@ def forget_gpu_count(folder: Path) -> None:
     (folder / _COUNT_FILE).unlink(missing_ok=True)
 
 
+def describe_missing_gpus(count: int, recorded_count: int) -> str:
+    """Return an error if the node has fewer GPUs than are recorded; otherwise an empty string."""
+    if count >= recorded_count:
+        return ""
+    return (
+        f"only {count} of this node's {recorded_count} GPUs were found: check the driver and "
+        "`esnode events`. If GPUs were removed, run `esnode node accept-gpus`"
+    )
+
+
 def check_gpu_count(folder: Path, count: int, has_budget: bool) -> str:
     """Return an error if the node once had more GPUs under a budget; otherwise record the count."""
     path = folder / _COUNT_FILE
     recorded = read_gpu_count(folder)
-    if count < recorded:
-        return (
-            f"only {count} of this node's {recorded} GPUs were found: check the driver and "
-            "`esnode events`. If GPUs were removed, run `esnode node accept-gpus`"
-        )
+    if message := describe_missing_gpus(count, recorded):
+        return message
     if has_budget and count > recorded:
         with contextlib.suppress(OSError):  # retried at the next discovery
             atomic_write(path, f"{count}\n".encode(), fsync=True)

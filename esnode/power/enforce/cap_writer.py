@@ -20,6 +20,7 @@ from esnode.model.codes import ReasonCode
 from esnode.model.readings.busy_driver import BusyDriverCheck
 from esnode.model.readings.host import Absence
 from esnode.model.readings.limits import UNLISTED, UNSUPPORTED, EnforcedLimit, Limit
+from esnode.power.enforce.boot_records import describe_missing_gpus
 from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.enforce.setter import (
     LimitsRead,
@@ -148,8 +149,12 @@ class CapWriter:
         self.devices.set_unlisted((message,))
         self.is_any_missing = True
 
-    async def discover(self) -> tuple[str, ...]:
-        """Discover devices and return the reasons why any cannot be limited."""
+    async def discover(self, recorded_gpu_count: int = 0) -> tuple[str, ...]:
+        """Discover devices and return the reasons why any cannot be limited.
+
+        A node with fewer GPUs than `recorded_gpu_count` is unbounded. That is decided before the
+        next await, during which the governor would otherwise raise limits and open the gate.
+        """
         reply = await self._request(ListRanges())
         self.is_any_missing = True
         if not isinstance(reply, RangesListed):
@@ -162,6 +167,9 @@ class CapWriter:
         self.devices.record_discovery(reply.ranges, lost=lost, silent=silent)
         self.has_discovered = True
         self.devices.set_unlisted(self._unlisted(absent))
+        missing = describe_missing_gpus(len(self.devices.gpu_names), recorded_gpu_count)
+        if missing and not self.devices.unlisted:
+            self.report_missing(missing)
         self.nvml_problem = ""
         if any(absence.code == ReasonCode.NVML_MISSING for absence in absent):
             supported = [absence for absence in absent if not absence.what.startswith(UNSUPPORTED)]

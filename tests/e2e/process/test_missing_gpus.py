@@ -61,7 +61,7 @@ def test_gpu_is_lost_under_a_budget_and_then_accepted(tmp_path):
         wait_until(lambda: "3/4" in node.attempt("nodes").stdout, seconds=30, why="3/4")
         assert "1 GPU of n1 does not answer" in node.run("gpus", 1)
         assert 'esnode_node_condition{kind="gpu_missing"' in agent.get("/metrics").text
-        assert "esnode node accept-gpus" in node.run("power gate", 1)
+        assert "esnode node accept-gpus" in node.run("power gate --timeout 12s", 1)
 
         assert "pass --yes" in node.run("node accept-gpus", 2)
         preview = json.loads(node.attempt("node accept-gpus --dry-run --json").stdout)

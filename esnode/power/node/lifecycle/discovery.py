@@ -12,9 +12,7 @@ from esnode.base.beat import is_agent_resting, next_snapshot
 from esnode.base.state_file import StateFile
 from esnode.model.readings.limits import LimitRange
 from esnode.model.readings.snapshot import Snapshot
-from esnode.power.enforce.boot_records import (
-    check_gpu_count,
-)
+from esnode.power.enforce.boot_records import check_gpu_count, read_gpu_count
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.node.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 
@@ -71,7 +69,8 @@ class DeviceDiscovery:
                 writer.devices.inherit_gpus(self._boot_gpus.ranges)
         count = len(writer.devices.names)
         was_unsettable = bool(self.unsettable_reason)
-        absent = await writer.discover()
+        store = self._deps.ledger_store
+        absent = await writer.discover(await store.in_thread(read_gpu_count, store.folder))
         await self.check_gpu_count(writer)
         is_settable = writer.devices.is_any_settable
         reason = absent[0] if absent else "no device supports power limits"

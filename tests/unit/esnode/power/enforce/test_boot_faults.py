@@ -130,6 +130,23 @@ def test_gpu_count_is_recorded_only_under_a_budget(tmp_path: Path) -> None:
     assert "only 6 of this node's 7" in check_gpu_count(tmp_path, 6, True)
 
 
+async def test_node_that_lacks_a_gpu_is_unbounded_throughout_a_discovery(tmp_path: Path) -> None:
+    writer = await capped(tmp_path, MemoryDevice())
+    poll = writer.poll
+    unbounded_at_poll = []
+
+    async def note_and_poll() -> int | None:
+        unbounded_at_poll.extend(writer.devices.unbounded)
+        return await poll()
+
+    writer.poll = note_and_poll
+    await writer.discover(recorded_gpu_count=2)
+
+    assert "only 1 of this node's 2" in unbounded_at_poll[0]
+    await writer.discover(recorded_gpu_count=1)
+    assert writer.devices.unbounded == ()
+
+
 def test_cap_of_an_earlier_boot_is_not_confirmed(tmp_path: Path) -> None:
     gate = PowerGate()
     gate.open(is_governed=True)
