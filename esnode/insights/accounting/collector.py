@@ -4,7 +4,7 @@ The agent that receives the request for a report asks all members of the cluster
 copy of each usage file that none of them has, and merges the answers.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 ROWS_MAX = 200_000
 """The most rows that all nodes together may return, to bound the asking agent's memory."""
 _COPIES_SECONDS = 30.0
-_UNREAD_COPY = "no holder delivered the copy of its earlier usage"
 _ReadCopies = dict[str, tuple[HeldCopy, UsagePage]]
 """By file: the copy that counts, and a page with all its rows."""
 
@@ -76,7 +75,12 @@ async def collect_report(
         )
     now = unix_seconds()
     _restate_losses(survey, copies, query.hours)
-    missing = _missing_nodes(survey, index, copies, query, now)
+    unread = {
+        newest.summary.node for newest, *_ in index.ownerless() if newest.summary.file not in copies
+    }
+    for node in unread & survey.pages.keys():
+        _add_error(survey.pages[node], "no holder delivered the copy of its earlier usage")
+    missing = _missing_nodes(survey, index, copies, query, now, unread)
     answers = [
         (survey.names[node], survey.racks[node], page) for node, page in survey.pages.items()
     ]
@@ -88,9 +92,6 @@ async def collect_report(
         if page.rows or page.node_energy or page.error or summary.node in missing
     ]
     unreachable = {survey.names[node]: reason for node, reason in missing.items()}
-    for summary, _ in (held[0] for held in index.ownerless()):
-        if summary.file not in copies:
-            unreachable.setdefault(_name(survey, summary), _UNREAD_COPY)
     report = await trio.to_thread.run_sync(
         build_report,
         query,
@@ -143,13 +144,25 @@ def _restate_losses(survey: Survey, copies: _ReadCopies, hours: range) -> None:
             page.error = error_text(file.error, remaining_losses(file.losses, earlier), hours)
     for copy, page in copies.values():
         if copy.summary.complete_until is None:
-            page.error = "; ".join(filter(None, ("its copy lacks some days", page.error)))
+            _add_error(page, "its copy lacks some days")
+
+
+def _add_error(page: UsagePage, error: str) -> None:
+    page.error = "; ".join(filter(None, (page.error, error)))
 
 
 def _missing_nodes(
-    survey: Survey, index: FileIndex, copies: _ReadCopies, query: UsageQuery, now: float
+    survey: Survey,
+    index: FileIndex,
+    copies: _ReadCopies,
+    query: UsageQuery,
+    now: float,
+    unread: Container[str],
 ) -> dict[str, str]:
-    """Return the nodes whose usage may be missing from the period, each with the reason."""
+    """Return the nodes whose usage may be missing from the period, each with the reason.
+
+    `unread` has the nodes with a copy that no holder has delivered.
+    """
     silent = survey.silent | {
         node: f"removed from the cluster at {utc_text(at)}"
         for node, at in survey.removed_at.items()
@@ -158,7 +171,7 @@ def _missing_nodes(
     missing = {}
     for node, reason in silent.items():
         file = index.last_file(node)
-        if not is_covered(
+        if node in unread or not is_covered(
             node,
             copies[file][0].summary if file in copies else None,
             is_owned=file in index.owners,

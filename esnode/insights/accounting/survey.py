@@ -88,7 +88,8 @@ class Survey:
 
     def is_gone(self, node: str) -> bool:
         """Whether a node has left the cluster, or has been removed."""
-        return node not in self._members or self._members[node].has_left
+        peer = self._members.get(node)
+        return node != self._own_id if peer is None else peer.has_left
 
     async def ask_members(self, query: UsageQuery) -> None:
         """Fill `pages` and `silent`. A node that fails on any page is left out entirely."""

@@ -79,7 +79,8 @@ class CopyFolder:
         missing = [day for day, version in update.versions.items() if stored.get(day) != version]
         if not missing:
             summary.revision = max(update.versions.values())
-            summary.complete_until = update.stored_until
+            # A node whose clock is ahead must not claim a period that has yet to pass.
+            summary.complete_until = min(update.stored_until, record.updated_unix_seconds)
         elif earlier is not None:
             summary.revision = earlier.summary.revision
             summary.complete_until = earlier.summary.complete_until

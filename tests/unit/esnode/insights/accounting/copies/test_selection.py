@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from cluster.base.errors import PeerFault
+from esnode.insights.accounting import survey
 from esnode.insights.accounting.store import FILE_NAME, UsageStore
 from esnode.insights.accounting.survey import USAGE
 from esnode.insights.accounting.usage import Bucket, Consumer, Loss, Usage
@@ -22,6 +23,10 @@ async def nodes(cluster):
     for node in nodes:
         await node.sender.finish()
     return nodes
+
+
+async def fail(*_):
+    raise PeerFault("cannot read the copy")
 
 
 def use(node, hours):
@@ -78,9 +83,6 @@ async def test_newest_copy_counts_even_if_the_clock_went_back(nodes):
 
 @pytest.mark.parametrize(("failing", "expected"), [(1, 4), (2, None)])
 async def test_next_copy_counts_if_a_holder_fails(nodes, monkeypatch, failing, expected):
-    async def fail(*_):
-        raise PeerFault("cannot read the copy")
-
     for node in nodes[:failing]:
         monkeypatch.setattr(node.holder, "page", fail)
     nodes[2].fail()
@@ -121,3 +123,31 @@ async def test_copy_keeps_the_losses_of_its_node(nodes, monkeypatch):
     (copy,) = (await nodes[0].report())["copies"]
 
     assert copy["error"].endswith("09:00:00Z is lost: the disk failed for too long")
+
+
+async def test_asking_node_whose_own_disk_hangs_is_still_named(nodes, monkeypatch):
+    monkeypatch.setattr(survey, "_LOCAL_SECONDS", 0)
+
+    report = await nodes[0].report()
+
+    assert report["total"]["gpu_hours"] == 7
+    assert report["unreachable"] == {"n0": "its disk does not respond"}
+
+
+async def test_clock_that_is_ahead_does_not_hide_a_down_node(nodes):
+    nodes[2].node.recorder.stored_until += 7200
+    await nodes[2].sender.finish()
+    nodes[2].fail()
+
+    assert (await nodes[0].report())["unreachable"] == {"n2": "down"}
+
+
+async def test_undelivered_copy_of_a_lost_file_is_an_error_of_its_node(nodes, monkeypatch):
+    (nodes[2].node.folder / FILE_NAME).unlink()
+    use(nodes[2], 1)
+    for node in nodes:
+        monkeypatch.setattr(node.holder, "page", fail)
+
+    assert [*usage_warnings(await nodes[0].report())] == [
+        "n2: no holder delivered the copy of its earlier usage"
+    ]
