@@ -150,6 +150,7 @@ async def test_impossible_temperature(agent_on, autojump_clock, tmp_path, vendor
         device = write_amd(tmp_path, 0)
         (tmp_path / "sys/class/kfd/kfd/proc/4242/vram_5000").unlink()
         (device / "gpu_busy_percent").write_text("0\n")
+        (device / "ras/umc_err_count").write_text("ue: 0\nce: 7\n")  # the default card has a fault
         (device / "hwmon/hwmon0/temp2_input").write_text("510000\n")
     cards = [CARD | {"temperature.0": 510}] if vendor == "nvidia" else []
     async with agent_on(*cards) as (agent, _):

@@ -56,14 +56,12 @@ def test_hot_gpu_is_one_line(tmp_path):
         run(tmp_path, "n1", "cluster init lab --name n1").check_returncode()
         run(tmp_path, "n1", "simulated load 0 1").check_returncode()
         run(tmp_path, "n1", "simulated heat 0 --cooling-ratio 0.3").check_returncode()
-        expected = {"gpu-overheating", "gpu-throttle", "gpu-excluded"}
+        expected = {"gpu-overheating", "gpu-throttle", "gpu-too-hot", "controller-observing"}
         wait_until(lambda: codes() >= expected, seconds=40, why=str(expected))
 
         text = run(tmp_path, "n1", "cluster alerts").stdout
-        codes_seen = run(tmp_path, "n1", "cluster alerts --json").stdout
         page = first.get("/?node=n1", Accept="text/html").text
 
-    print(text, codes_seen)
     rows = [line for line in text.splitlines() if line.startswith(("critical", "warning", "info"))]
     assert len(rows) == 1, text
     assert "GPU 0 is overheating" in rows[0]
