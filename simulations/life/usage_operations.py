@@ -24,7 +24,7 @@ class _Reading(NamedTuple):
 
 @operation(
     "usage-copies",
-    3,
+    8,
     node=NODES,
     fault=("stop", "kill", "partition", "lost-file", "replacement", "upgrade"),
 )

@@ -32,6 +32,13 @@ BUSY = "load n1 1.0; load n2 1.0; load n3 1.0"
 
 FAULTS = {
     "cluster-price-unread": (TWO_NODES, "wait 3; set-price n1 0.25 restart", "cluster-price"),
+    "gpu-drain-unread": (TWO_NODES, "wait 3; drain-gpu n1 0 restart; wait 10; submit n1 a 0; wait 10", "drained-gpu"),
+    "renaming-reopens-gpu": (
+        TWO_NODES,
+        "wait 3; drain-gpu n2 0 none; wait 3; rename n2 none; submit n2 a 0; wait 10",
+        "drained-gpu",
+    ),
+    "renaming-leaves-slot": (TWO_NODES, f"{BUDGET}; wait 3; rename n2 restart", "one-slot"),
     "crashes-uncounted": (TWO_NODES, "wait 3; crash-loop n1 d", "crash-loop"),
     "gpus-forgotten-at-boot": (TWO_GPUS_EACH, "boot-without-gpu n1 repair", "missing-gpu"),
     "acceptance-keeps-gpu-count": (
@@ -206,6 +213,8 @@ Each has the seed that finds it, and the name of the invariant that it breaks.
 """
 
 SLOW_FAULTS = [
+    "renaming-reopens-gpu",
+    "renaming-leaves-slot",
     "phases-not-rotated",
     "lost-feed-unnoticed",
     "absent-agent-keeps-second-feed",
@@ -294,7 +303,7 @@ def test_no_operation_is_rare_in_the_drawn_lives():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize(
-    "feature", ["rows", "second-feed", "cabling", "lost-gpus", "second-writer", "slow-faults"]
+    "feature", ["rows", "second-feed", "cabling", "lost-gpus", "second-writer", "slow-faults", "upkeep"]
 )
 def test_drawn_lives_with_a_feature_keep_every_invariant(feature, seed):
     assert drawn_life(seed, "--feature", feature)["violation"] is None
@@ -360,6 +369,14 @@ def test_free_gpus_of_an_unsupported_member_do_not_count_as_starvation():
     assert "starvation" not in transcript(
         TWO_NODES, "switch-version n2; wait 10; crowd n1 none none"
     )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", OPERATIONS["outlive"].choices["fault"])
+def test_usage_outlives_its_node_and_counts_once(fault):
+    result = report(TWO_RACKS, f"outlive n2 {fault}")
+
+    assert (result["steps"], result["violation"]) == ([f"outlive n2 {fault}"], None)
 
 
 @pytest.mark.slow
