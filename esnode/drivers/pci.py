@@ -7,18 +7,13 @@ AER (Advanced Error Reporting) is the PCIe feature that counts link errors.
 
 from pathlib import Path
 
+from esnode.model.readings.gpu import sysfs_address
 from esnode.model.readings.gpu_detail import PcieErrors
 
 _SEVERITIES = ("correctable", "nonfatal", "fatal")
 
 _GENERATIONS = {"2.5": 1, "5.0": 2, "8.0": 3, "16.0": 4, "32.0": 5, "64.0": 6}
 """PCIe generation by link speed in GT/s."""
-
-
-def sysfs_address(pci_bus_id: str) -> str:
-    """Return a PCI address as sysfs writes it. NVML writes a wider domain."""
-    domain, _, rest = pci_bus_id.lower().partition(":")
-    return f"{domain.lstrip('0'):0>4}:{rest}"
 
 
 def device_folder(sysfs: Path, pci_bus_id: str) -> Path:

@@ -43,7 +43,8 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
         ),
         members=_members(Counter(status for _, status in statuses)),
         failed_members=failed_members(
-            (member.name for member, status in statuses if status is MemberState.FAILED), stopped
+            (member.identity.name for member, status in statuses if status is MemberState.FAILED),
+            stopped,
         ),
         stopped_rack_peers=len(stopped),
         is_isolated=gossip.is_isolated,

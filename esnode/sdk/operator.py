@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from esnode.sdk.agent import Agent
     from esnode.sdk.base.outcome import Outcome
     from esnode.sdk.base.plan import Plan
+    from esnode.sdk.cluster.gpu_acceptance import GpuAcceptancePlan
     from esnode.sdk.cluster.rates import RatesPlan
     from esnode.sdk.cluster.recovery import RecoveryPlan
     from esnode.sdk.curtailment.freeze import FreezePlan
     from esnode.sdk.curtailment.limits import LimitCancellationPlan, LimitPlan
     from esnode.sdk.documents import JobStatus
-    from esnode.sdk.gpu_acceptance import GpuAcceptancePlan
     from esnode.sdk.jobs.drains import DrainPlan
     from esnode.sdk.jobs.job_batches import JobBatchPlan
     from esnode.sdk.jobs.job_control import JobPlan, ResumePlan, StopPlan
@@ -459,7 +459,7 @@ class Operator:
         Raises:
             Rejected: the node's driver does not list its GPUs now.
         """
-        from esnode.sdk.gpu_acceptance import plan_gpu_acceptance
+        from esnode.sdk.cluster.gpu_acceptance import plan_gpu_acceptance
 
         return plan_gpu_acceptance(self._session)
 

@@ -6,12 +6,12 @@ started has no source, so only this comparison shows it.
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from esnode.drivers.pci import sysfs_address
 from esnode.model.readings.expected_gpus import ExpectedGpu, GpuExpectations, MissingGpu
-from esnode.model.readings.gpu import GpuIdentity, GpuInventory
+from esnode.model.readings.gpu import GpuIdentity, GpuInventory, sysfs_address
 from esnode.model.readings.host import Absence
 from esnode.model.readings.sample import UNREAD_STATES, SourceStatus
 from esnode.model.readings.snapshot import GpuState
+from esnode.telemetry.gpu_selection import ALL_GPUS, select_visible
 
 GRACE_SECONDS = 30.0
 """A driver initializes one GPU after another, so this time begins anew with each listed GPU."""
@@ -143,13 +143,11 @@ def _is_hidden(
     gpu: MissingGpu, visible_devices: str | None, inventory: GpuInventory | None
 ) -> bool:
     """Whether `gpu_visible_devices` excludes the GPU."""
-    from esnode.telemetry.collectors.gpu import select_visible
-
     if expected := gpu.expected:
         identity = GpuIdentity(uuid=expected.uuid, index=expected.index, name="", vendor="")
         return not select_visible((identity,), visible_devices).gpus
     # An unidentified GPU can only be meant by an entry that matches no other GPU.
-    is_selective = (visible_devices or "").strip().lower() not in ("", "all")
+    is_selective = (visible_devices or "").strip().lower() not in ALL_GPUS
     return is_selective and not select_visible(listed_gpus(inventory), visible_devices).absent
 
 

@@ -55,6 +55,12 @@ class GpuIdentity:
     """Shares a module with a CPU (Grace Hopper); the energy counter then covers the module."""
 
 
+def sysfs_address(pci_bus_id: str) -> str:
+    """Return a PCI address as sysfs writes it. NVML writes a wider domain."""
+    domain, _, rest = pci_bus_id.lower().partition(":")
+    return f"{domain.lstrip('0'):0>4}:{rest}"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuInventory:
     """Result of GPU discovery: driver versions, and accessible and lost devices."""

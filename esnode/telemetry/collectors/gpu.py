@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from cluster.base.structs import dataclass, replace
+from cluster.base.structs import replace
 from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
 from esnode.drivers.files import Unreadable, list_folder, read_text
@@ -21,49 +21,10 @@ from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable, 
 from esnode.telemetry.collectors.process_owners import read_process_owner, read_user
 from esnode.telemetry.collectors.slurm_job_ids import SlurmJobIds
 from esnode.telemetry.collectors.thermal_margins import MarginCheck
+from esnode.telemetry.gpu_selection import ALL_GPUS, NO_GPUS, select_visible
 
 PROCESS_COUNT_MAX = 10
 """Default processes listed per GPU. Each is a series, and some nodes run hundreds."""
-
-_ALL = frozenset({"", "all"})
-_NONE = frozenset({"none", "void"})
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GpuSelection:
-    """The GPUs that match `visible_devices`, and its unmatched entries."""
-
-    gpus: tuple[GpuIdentity, ...]
-    absent: tuple[Absence, ...] = ()
-
-
-def select_visible(identities: Sequence[GpuIdentity], spec: str | None) -> GpuSelection:
-    """Select GPUs like NVIDIA's container runtime and CUDA, in driver order.
-
-    `spec` is ``all`` (or empty), ``none`` (or ``void``), or a comma-separated list of indices,
-    UUIDs and unique UUID prefixes. An unmatched entry selects nothing.
-    """
-    text = (spec or "").strip()
-    if text.lower() in _ALL:
-        return GpuSelection(gpus=tuple(identities))
-    if text.lower() in _NONE:
-        # Container runtimes set this value when they inject devices through CDI.
-        reason = f"{text!r} selects no GPU; set gpu_visible_devices to all to monitor every GPU"
-        return GpuSelection(gpus=(), absent=(Absence(what="visible_devices", reason=reason),))
-    chosen: set[str] = set()
-    absent: list[Absence] = []
-    entries = [entry for part in text.split(",") if (entry := part.strip())]
-    for entry in entries:
-        matches, refusal = _match(identities, entry.lower())
-        if refusal is None:
-            chosen.update(matches)
-        else:
-            absent.append(Absence(what=f"visible_devices:{entry}", reason=refusal))
-    if not entries:
-        absent.append(Absence(what="visible_devices", reason=f"{spec!r} names no device"))
-    return GpuSelection(
-        gpus=tuple(gpu for gpu in identities if gpu.uuid in chosen), absent=tuple(absent)
-    )
 
 
 def keep_largest(processes: Sequence[GpuProcess], count_max: int) -> tuple[GpuProcess, ...]:
@@ -186,8 +147,8 @@ class GpuCollector:
         if identity is not None:
             return bool(select_visible((identity,), self._visible_devices).gpus)
         text = (self._visible_devices or "").strip().lower()
-        if text in _ALL or text in _NONE:
-            return text in _ALL
+        if text in ALL_GPUS or text in NO_GPUS:
+            return text in ALL_GPUS
         entries = [entry.strip() for entry in text.split(",") if entry.strip()]
         index = loss.what.removeprefix("gpu:")
         return any(entry == index or not entry.isdigit() for entry in entries)
@@ -252,23 +213,3 @@ def _without_impossible_draw(reading: GpuReading) -> GpuReading:
             unknown: dict[str, Any] = {name: None}
             reading = replace(reading, absent=absent, **unknown)
     return reading
-
-
-def _match(identities: Sequence[GpuIdentity], entry: str) -> tuple[list[str], str | None]:
-    """Return (matching UUIDs, error message) for a selection entry."""
-    if entry.startswith("mig-"):
-        return [], "MIG instances cannot be selected individually; name the whole GPU"
-
-    # A number is an index. Any other entry is a whole UUID, or else a UUID prefix.
-    if entry.isascii() and entry.isdigit():
-        index = entry.lstrip("0") or "0"
-        matches = [gpu.uuid for gpu in identities if str(gpu.index) == index]
-    else:
-        matches = [gpu.uuid for gpu in identities if gpu.uuid.lower() == entry] or [
-            gpu.uuid for gpu in identities if gpu.uuid.lower().startswith(entry)
-        ]
-    if not matches:
-        return [], "no responsive GPU has this index or UUID"
-    if len(matches) > 1:
-        return [], f"matches {len(matches)} GPUs: use a longer UUID prefix"
-    return matches, None

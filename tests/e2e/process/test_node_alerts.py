@@ -1,4 +1,4 @@
-"""What an operator sees of a hot GPU, and on a node that was removed from its cluster."""
+"""What an operator sees of a hot GPU, a failed node, and a node that was removed from its cluster."""
 
 import json
 
@@ -45,6 +45,19 @@ def test_removed_member_is_degraded_until_it_rejoins(tmp_path):
                 seconds=30,
                 why="the warning ends",
             )
+
+
+def test_metrics_name_a_failed_member(tmp_path):
+    with agent(tmp_path, "n1") as first, agent(tmp_path, "n2") as second:
+        run(tmp_path, "n1", "cluster init lab --name n1").check_returncode()
+        token = run(tmp_path, "n1", "cluster invite --rack r01").stdout.strip()
+        run(tmp_path, "n2", f"cluster join {token} --name n2").check_returncode()
+        assert first.samples("esnode_cluster_member_failed") == {}
+
+        second.process.kill()
+
+        line = 'esnode_cluster_member_failed{member="n2"} 1'
+        wait_until(lambda: line in first.get("/metrics").text, seconds=40, why=line)
 
 
 def test_hot_gpu_is_one_line(tmp_path):

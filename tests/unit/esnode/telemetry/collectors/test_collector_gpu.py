@@ -11,7 +11,8 @@ from esnode.model.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, Gpu
 from esnode.model.readings.host import Absence
 from esnode.model.readings.limits import EnforcedLimit
 from esnode.telemetry.collectors.base import CollectFailed
-from esnode.telemetry.collectors.gpu import GpuCollector, keep_largest, select_visible
+from esnode.telemetry.collectors.gpu import GpuCollector, keep_largest
+from esnode.telemetry.gpu_selection import select_visible
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import LOST, make_gpus
 
