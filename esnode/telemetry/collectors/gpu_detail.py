@@ -6,7 +6,8 @@ from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
 from esnode.model.readings.gpu import GpuIdentity
 from esnode.model.readings.gpu_detail import GpuDetail
 from esnode.telemetry.collectors.base import CollectFailed, Discovery
-from esnode.telemetry.collectors.gpu import GpuCollector, select_visible
+from esnode.telemetry.collectors.gpu import GpuCollector
+from esnode.telemetry.gpu_selection import select_visible
 
 LISTING_WAIT_SECONDS = 1.0
 """Time to wait for the first GPU discovery; a slower driver is picked up in the next cycle."""

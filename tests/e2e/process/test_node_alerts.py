@@ -1,4 +1,4 @@
-"""What an operator sees of a hot GPU, a failed node, and a node that was removed from its cluster."""
+"""What an operator sees of a hot GPU, a failed node, and a removed member."""
 
 import json
 
