@@ -4,7 +4,7 @@ The checks read the servers' usage files and copies with plain SQL, and not thro
 """
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from datetime import datetime
 from pathlib import Path
@@ -29,9 +29,16 @@ def checked_report(life: Cluster, asker: Server) -> Outcome:
         if server.agent is not None
     }
     outcome = life.run(asker, "report --by node --json")
+    if document := outcome.document:
+        _compare_with_disks(life, document, disks)
     claims.check_report(life, outcome)
-    if not (document := outcome.document):
-        return outcome
+    return outcome
+
+
+def _compare_with_disks(
+    life: Cluster, document: Mapping[str, Any], disks: Mapping[str, tuple[_Files, _Files]]
+) -> None:
+    """`disks` has each running server's own file and its copies, from before the report."""
     first_hour = int(datetime.fromisoformat(document["since"]).timestamp() // 3600)
     reported = document["total"]["gpu_hours"] * 3600
 
@@ -53,7 +60,6 @@ def checked_report(life: Cluster, asker: Server) -> Outcome:
                 "usage-lost",
                 f"a report has {reported:.1f} GPU-seconds, but its nodes store {least:.1f}",
             )
-    return outcome
 
 
 def _seconds(files: Iterable[_Hours], first_hour: int) -> float:

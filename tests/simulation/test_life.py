@@ -154,7 +154,7 @@ FAULTS = {
     ),
     "usage-loss-forgotten": (
         TWO_NODES,
-        "load n1 1.0; wait 30; restart n1 stop; wait 3; damage-usage n1; wait 3",
+        "down n2 stop; load n1 1.0; wait 30; restart n1 stop; damage-usage n1; up n2; wait 30",
         "true-report",
     ),
     "usage-copy-beside-its-file": (TWO_NODES, "wait 30; report n1", "usage-twice"),
