@@ -530,6 +530,18 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="power control still waits for a GPU whose removal was accepted",
         inject=_returning("esnode.agent.api.routes.expected_gpus:forget_gpu_count", None),
     ),
+    "gpu-drain-unread": Mutant(
+        summary="a drained GPU still gets jobs",
+        inject=_returning("esnode.agent.assembly.migration:gpu_drain_reasons", {}),
+    ),
+    "renaming-reopens-gpu": Mutant(
+        summary="a GPU's drain ends with its node's old name",
+        inject=_returning("esnode.sdk.cluster.recovery:plan_inherited_drains", []),
+    ),
+    "renaming-leaves-slot": Mutant(
+        summary="a renamed node does not get the slot of its old name",
+        inject=_returning("esnode.sdk.cluster.recovery:_replacement", None),
+    ),
     "reboot-unnoticed": Mutant(
         summary="a process of a later boot holds a job back",
         inject=_returning("esnode.jobs.process.runner:JobRunner.has_rebooted", False),

@@ -23,6 +23,7 @@ from simulations.life import (  # noqa: F401  # each registers its operations
     sharing_operations,
     site_age_operations,
     slow_fault_operations,
+    upkeep_operations,
     usage_operations,
     wait_operations,
     wiring_operations,
@@ -36,6 +37,7 @@ _FEATURE_RATIO = 0.35
 _RARE_FEATURES = {
     "cabling": 0.3,
     "feeds": 0.2,
+    "gpu-drains": 0.2,
     "ignored-conditions": 0.1,
     "lost-gpus": 0.2,
     "rack-meter": 0.15,
@@ -63,6 +65,8 @@ feature keep their lives."""
 _OPENING = (
     "add-key",
     "budget",
+    "drain-gpu",
+    "rename",
     "low-reserve",
     "apply-site",
     "wire",

@@ -19,7 +19,7 @@ _JOIN = re.compile(r"`esnode (power join [^`]+)`")
 _SETTLE_SECONDS = 30
 
 
-@operation("upkeep", 2, node=NODES, gpu=(0, 1), fault=_FAULTS)
+@operation("gpu-drains", 2, node=NODES, gpu=(0, 1), fault=_FAULTS)
 def drain_gpu(life: Cluster, node: str, gpu: int, fault: str) -> None:
     """Drain one GPU, and then disturb its node. `undrain` ends the drain."""
     server = life.running(node)
@@ -56,7 +56,8 @@ def _disturb(life: Cluster, node: str, fault: str) -> None:
                     wait(life, 1)
 
 
-@operation("upkeep", 1, node=NODES, fault=_FAULTS)
+# It shares their feature, because a new identity is what could lose a drain.
+@operation("gpu-drains", 1, node=NODES, fault=_FAULTS)
 def rename(life: Cluster, node: str, fault: str) -> None:
     """Rename a node by following the messages, and then give it its name back in the same way."""
     server = life.running(node)
@@ -86,7 +87,7 @@ def rename(life: Cluster, node: str, fault: str) -> None:
 def _is_renamable(life: Cluster, server: Server) -> bool:
     """Whether the manual's steps are all that is needed. A site file would need an edit too."""
     agent = server.agent
-    if agent is None or any(j.phase in OPEN_PHASES or j.is_resumable for j in agent.work.job_table):
+    if agent is None or agent.work.job_table.held(*OPEN_PHASES):
         return False
     if life.destroyed or life.network.isolated or life.expected.needs_reset or life.lost_ledgers:
         return False

@@ -32,7 +32,11 @@ BUSY = "load n1 1.0; load n2 1.0; load n3 1.0"
 
 FAULTS = {
     "cluster-price-unread": (TWO_NODES, "wait 3; set-price n1 0.25 restart", "cluster-price"),
-    "gpu-drain-unread": (TWO_NODES, "wait 3; drain-gpu n1 0 restart; wait 10; submit n1 a 0; wait 10", "drained-gpu"),
+    "gpu-drain-unread": (
+        TWO_NODES,
+        "wait 3; drain-gpu n1 0 restart; wait 10; submit n1 a 0; wait 10",
+        "drained-gpu",
+    ),
     "renaming-reopens-gpu": (
         TWO_NODES,
         "wait 3; drain-gpu n2 0 none; wait 3; rename n2 none; submit n2 a 0; wait 10",
@@ -303,7 +307,8 @@ def test_no_operation_is_rare_in_the_drawn_lives():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize(
-    "feature", ["rows", "second-feed", "cabling", "lost-gpus", "second-writer", "slow-faults", "upkeep"]
+    "feature",
+    ["rows", "second-feed", "cabling", "lost-gpus", "second-writer", "slow-faults", "gpu-drains"],
 )
 def test_drawn_lives_with_a_feature_keep_every_invariant(feature, seed):
     assert drawn_life(seed, "--feature", feature)["violation"] is None
