@@ -149,6 +149,7 @@ def test_rich_node_fixture_sets_every_field() -> None:
         "hardware.memory_errors.place", "hardware.memory_errors.label",
     }  # fmt: skip
     optional |= {path for path in empty if path.endswith((".absent.code", ".lost.code"))}  # rare
+    optional |= {"missing_gpus", "gpu_inventory.hidden", "gpu_inventory.parts.hidden"}  # no metric
     assert set(empty) <= expected_on_the_lost_gpu | optional
 
 
