@@ -97,8 +97,13 @@ def check_report(life: Cluster, outcome: Outcome) -> None:
     """A report that exits with 0 has the energy of every server that ran in its period."""
     if outcome.exit_code:
         return
-    rows = {row["name"]: row["energy_kilowatt_hours"] or 0 for row in outcome.document["rows"]}
-    copied = {copy["name"] for copy in outcome.document["copies"]} & life.destroyed.keys()
+    # A name that several identities have had, as after `rename`, is followed by the node's ID.
+    rows: dict[str, float] = {}
+    for row in outcome.document["rows"]:
+        name = row["name"].partition(" (")[0]
+        rows[name] = rows.get(name, 0) + (row["energy_kilowatt_hours"] or 0)
+    copied = {copy["name"].partition(" (")[0] for copy in outcome.document["copies"]}
+    copied &= life.destroyed.keys()
     for name, server in (life.servers | life.destroyed).items():
         if life.expected.informed(name) < server.joined_seconds:
             continue  # the others may not know it
