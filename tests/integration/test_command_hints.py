@@ -168,12 +168,16 @@ OTHER_CASES = {
     "job update": (
         "e2e/process/test_job_update.py::test_a_corrected_run_keeps_its_log_and_its_successors"
     ),
+    "node accept-gpus": (
+        "e2e/process/test_missing_gpus.py::test_gpu_is_lost_under_a_budget_and_then_accepted"
+    ),
     "release": "e2e/process/test_release.py::test_release_closes_all_gpus_until_resume",
 }
 
 CHOSEN_BY_THE_USER = {"FILE", "THIS_FILE", "LOAD_COMMAND", "NAME", "TEXT", "TOKEN", "WATTS"}
 UNKNOWN_TO_THE_MESSAGE = {
     "docs/dashboards/alerts.yaml": {"NODE", "JOB", "RACKS"},  # the series have no such label
+    "docs/dashboards/alerts.test.yaml": {"NODE"},  # it repeats a rule's runbook
     "docs/dashboards/grafana-esnode-core.json": {"JOB"},
     "esnode/cli/__init__.py": {"COMMAND"},
     "esnode/cli/cluster/join.py": {"NODE"},  # the agent is down
