@@ -147,7 +147,9 @@ class TelemetryPipeline:
         ignored = IgnoredConditions(
             entries=settings.ignore_conditions,
             gpu_indices=tuple(indices),
-            drained_faults=drained_faults(out_of_service, gpus, faults),
+            drained_faults=drained_faults(
+                out_of_service, (gpu.reading for gpu in gpus if gpu.reading), faults
+            ),
         )
         health = diagnose(rates, gpus, settings.thresholds, faults, ignored=ignored)
         return Snapshot(

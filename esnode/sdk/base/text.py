@@ -8,11 +8,11 @@ from esnode.base.text import sentence_list, watts_text
 
 def replacement_hint(name: str, absent: Sequence[str]) -> str:
     """Say how a new node takes the slot of an absent member, because `power join` would add one."""
-    old, subject = absent[0], absent[0]
+    old, subject = absent[0], f"the unreachable node {absent[0]}"
     if len(absent) > 1:
-        old, subject = "OLD", f"an absent node ({shortened_list(absent)})"
+        old, subject = "OLD", f"an unreachable node ({shortened_list(absent)})"
     return (
-        f"If {name} is {subject} under a new name, or replaces that node and it is powered off, "
+        f"If {name} replaces {subject}, which is powered off, or is that node under a new name, "
         f"run `esnode cluster recover {old} --powered-off --replace-with {name}` instead"
     )
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from cluster.status.conditions import ConditionKind
 from esnode.model.readings.events import GpuFault
-from esnode.model.readings.snapshot import GpuState
+from esnode.model.readings.gpu import GpuReading
 
 _KINDS = (
     ConditionKind.GPU_FAULT,
@@ -25,14 +25,14 @@ _THERMAL_REASONS = frozenset({"hw_thermal_slowdown", "sw_thermal_slowdown"})
 
 
 def drained_faults(
-    out_of_service: Iterable[str], gpus: Iterable[GpuState], faults: Iterable[GpuFault]
+    out_of_service: Iterable[str], readings: Iterable[GpuReading], faults: Iterable[GpuFault]
 ) -> frozenset[tuple[str, str]]:
     """Return (kind, UUID) of each condition that would be a notice."""
     notices: set[tuple[str, str]] = {(kind, uuid) for uuid in out_of_service for kind in _KINDS}
     if not notices:
         return frozenset()
     notices -= {(ConditionKind.GPU_FAULT, fault.gpu) for fault in faults if fault.is_lost}
-    for gpu in gpus:
-        if gpu.reading and _THERMAL_REASONS.intersection(gpu.reading.slowdown_reasons or ()):
-            notices.discard((ConditionKind.GPU_THROTTLE, gpu.uuid))
+    for reading in readings:
+        if _THERMAL_REASONS.intersection(reading.slowdown_reasons or ()):
+            notices.discard((ConditionKind.GPU_THROTTLE, reading.identity.uuid))
     return frozenset(notices)
