@@ -173,7 +173,7 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
     monkeypatch.setattr(ConditionMonitor, "poll", lambda _: NodeConditions())
     monkeypatch.setattr("esnode.control.schedulers.health.drain_reason_of", lambda _: "")
     monitor = ConditionMonitor(
-        peers=None,
+        peers=SimpleNamespace(own=lambda: None),
         heat=SimpleNamespace(decisions=(), excluded_gpus=dict),
         power=SimpleNamespace(host=None),
         work=SimpleNamespace(snapshot=snapshot),
