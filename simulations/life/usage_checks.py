@@ -35,6 +35,11 @@ def checked_report(life: Cluster, asker: Server) -> Outcome:
     return outcome
 
 
+def server_name(label: str) -> str:
+    """Remove the ID that a report adds to a name that several identities have had."""
+    return label.partition(" (")[0]
+
+
 def _compare_with_disks(
     life: Cluster, document: Mapping[str, Any], disks: Mapping[str, tuple[_Files, _Files]]
 ) -> None:
@@ -48,7 +53,7 @@ def _compare_with_disks(
     if reported > most + _ROUNDING_SECONDS:
         life.fail("usage-twice", f"a report has {reported:.1f} GPU-seconds of {most:.1f}")
 
-    answered = [node["name"] for node in document["nodes"] if node["name"] in disks]
+    answered = disks.keys() & {server_name(node["name"]) for node in document["nodes"]}
     # An older agent serves no copies, and does not say which file it has.
     if not any(life.servers[name].old_version for name in answered):
         owned = _fullest(disks[name][0] for name in answered)

@@ -8,7 +8,7 @@ from simulations.life.cluster import Cluster, Skip
 from simulations.life.operations import NODES, operation, wait
 from simulations.life.sandbox import USAGE_LAG_SECONDS
 from simulations.life.server import Server
-from simulations.life.usage_checks import checked_report
+from simulations.life.usage_checks import checked_report, server_name
 
 _UNREAD_SECONDS = 8.0
 """How far a node's usage may lag behind its hardware."""
@@ -93,7 +93,8 @@ def _read(life: Cluster, server: Server, asker: Server) -> _Reading:
     began = life.now
     rows = checked_report(life, asker).document["rows"]
     return _Reading(
-        3600 * sum(row["gpu_hours"] for row in rows if row["name"] == server.name), began
+        3600 * sum(row["gpu_hours"] for row in rows if server_name(row["name"]) == server.name),
+        began,
     )
 
 
