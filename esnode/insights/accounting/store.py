@@ -4,8 +4,9 @@ A *consumer* is a workload, `IDLE` or `UNOBSERVED`. The file also holds the *pos
 record of how far the GPUs' energy counters are accounted. Usage and position are written in one
 transaction, so that a crash neither loses energy nor counts it twice. All calls block.
 
-The file has a random ID, and each of its days has a *version* that changes with the day's rows. A
-peer's copy of the file has the same format, and is updated by whole days.
+The file has a random ID, and each of its hours has a *version* that rises when the hour's rows
+change. A day's version is the highest of its hours. A peer's copy of the file has the same format,
+but knows only the versions of the days.
 
 The rollback journal, unlike a write-ahead log, allows reads on a full or read-only disk.
 """
@@ -77,15 +78,15 @@ _LATER_TABLES = (
     """node_cost (
         hour INTEGER, currency TEXT, joules REAL, cost REAL, PRIMARY KEY (hour, currency)
     ) WITHOUT ROWID""",
-    "days (day INTEGER PRIMARY KEY, version INTEGER NOT NULL)",
+    "versions (hour INTEGER PRIMARY KEY, version INTEGER NOT NULL)",
 )
 """Added on demand, because older files have the same format version without these tables."""
-_HOURLY_TABLES = ("usage", "node_energy", "node_cost")
-_VERSION_TRIGGER = f"""
-CREATE TRIGGER {{table}}_{{change}} AFTER {{change}} ON {{table}} BEGIN
+_HOURLY_TABLES = ("usage", "node_energy", "node_cost", "versions")
+_VERSION_TRIGGER = """
+CREATE TRIGGER {table}_{change} AFTER {change} ON {table} BEGIN
     UPDATE file SET revision = revision + 1;
-    INSERT INTO days VALUES (NEW.hour / {DAY_HOURS}, (SELECT revision FROM file))
-    ON CONFLICT (day) DO UPDATE SET version = excluded.version;
+    INSERT INTO versions VALUES (NEW.hour, (SELECT revision FROM file))
+    ON CONFLICT (hour) DO UPDATE SET version = excluded.version;
 END
 """
 """A trigger also notes the changes that an older agent makes after a rollback."""
@@ -135,6 +136,16 @@ class StoredDays(NamedTuple):
     """The file's ID."""
     versions: dict[int, int]
     """By day since the Unix epoch."""
+
+
+class DayChange(NamedTuple):
+    """A newer version of one day of a copy."""
+
+    day: int
+    version: int
+    rows: Iterable[StoredRow]
+    is_whole: bool
+    """Otherwise `rows` has only the hours that have changed."""
 
 
 class UsageStore:
@@ -211,13 +222,16 @@ class UsageStore:
         with self._open() as db:
             return self._days(db)
 
-    def read_day(self, day: int) -> tuple[StoredDays, list[StoredRow]]:
-        """Return the rows of a day, and the versions that were current when they were read."""
+    def read_day(self, day: int, base: int = 0) -> tuple[StoredDays, list[StoredRow]]:
+        """Return the versions, and the rows of a day's hours that are newer than version `base`."""
         with self._open() as db:
             days = self._days(db)
             if db is None or day not in days.versions:
                 return days, []
-            where = f"WHERE hour >= {day * DAY_HOURS} AND hour < {(day + 1) * DAY_HOURS}"
+            where = (
+                f"WHERE hour IN (SELECT hour FROM versions WHERE version > {base} "
+                f"AND hour >= {day * DAY_HOURS} AND hour < {(day + 1) * DAY_HOURS})"
+            )
             columns = f"hour, kind, id, name, user, currency, account, {', '.join(FIELDS)}"
             rows: list[StoredRow] = [
                 HourUsage(row[0], Consumer(*row[1:5]), row[5], row[6], Usage(*row[7:]))
@@ -228,31 +242,24 @@ class UsageStore:
             return days, rows
 
     def update_copy(
-        self,
-        position: bytes,
-        days: Iterable[tuple[int, int, Iterable[StoredRow]]] = (),
-        *,
-        first_day: int = 0,
+        self, position: bytes, change: DayChange | None = None, *, first_day: int = 0
     ) -> None:
-        """Replace the position and some days of a copy, all or nothing.
+        """Replace the position and a day of a copy, both or neither.
 
-        Each of `days` is a day, its version and its rows. The days before `first_day` are deleted.
+        The days before `first_day` are deleted.
         """
         with self._open(create=True) as db:
             assert db is not None
             with transaction(db):
                 _extend_schema(db)
-                _delete_days(db, range(first_day))
-                for day, version, rows in days:
-                    _delete_days(db, range(day, day + 1))
-                    db.execute("INSERT INTO days VALUES (?, ?)", (day, version))
-                    for row in rows:
-                        _insert(db, row)
+                _delete_hours(db, 0, first_day * DAY_HOURS)
+                if change is not None:
+                    _replace_day(db, change)
                 db.execute("REPLACE INTO position VALUES (0, ?)", (position,))
 
     def _days(self, db: sqlite3.Connection | None) -> StoredDays:
-        has_days = db is not None and _has_table(db, "days")
-        versions = dict(db.execute("SELECT day, version FROM days")) if db and has_days else {}
+        sql = f"SELECT hour / {DAY_HOURS}, MAX(version) FROM versions GROUP BY 1"
+        versions = dict(db.execute(sql)) if db and _has_table(db, "versions") else {}
         return StoredDays(self._file_id(db), versions)
 
     def _file_id(self, db: sqlite3.Connection | None) -> str:
@@ -318,7 +325,7 @@ class UsageStore:
             if not deleted.rowcount:
                 break
         db.execute(
-            f"DELETE FROM days WHERE day < (SELECT MIN(hour) / {DAY_HOURS} FROM "
+            f"DELETE FROM versions WHERE hour < (SELECT MIN(hour) - MIN(hour) % {DAY_HOURS} FROM "
             "(SELECT MIN(hour) AS hour FROM usage UNION SELECT MIN(hour) FROM node_energy))"
         )
 
@@ -386,20 +393,31 @@ def _extend_schema(db: sqlite3.Connection) -> None:
 
 
 def _start_versions(db: sqlite3.Connection, file_id: str) -> None:
-    """Give a node's own file its ID, and each of its days a version."""
+    """Give a node's own file its ID, and each of its hours a version."""
     db.execute("CREATE TABLE file (id TEXT NOT NULL, revision INTEGER NOT NULL)")
     db.execute("INSERT INTO file VALUES (?, 1)", (file_id,))
     for table in ("usage", "node_energy"):  # a cost changes only together with its energy
-        db.execute(f"INSERT OR IGNORE INTO days SELECT DISTINCT hour / {DAY_HOURS}, 1 FROM {table}")
+        db.execute(f"INSERT OR IGNORE INTO versions SELECT DISTINCT hour, 1 FROM {table}")
         for change in ("insert", "update"):
             db.execute(_VERSION_TRIGGER.format(table=table, change=change))
 
 
-def _delete_days(db: sqlite3.Connection, days: range) -> None:
-    hours = (days.start * DAY_HOURS, days.stop * DAY_HOURS)
+def _replace_day(db: sqlite3.Connection, change: DayChange) -> None:
+    midnight = change.day * DAY_HOURS
+    if change.is_whole:
+        _delete_hours(db, midnight, midnight + DAY_HOURS)
+    replaced = set()
+    for row in change.rows:
+        if not change.is_whole and row.hour not in replaced:
+            _delete_hours(db, row.hour, row.hour + 1)
+            replaced.add(row.hour)
+        _insert(db, row)
+    db.execute("REPLACE INTO versions VALUES (?, ?)", (midnight, change.version))
+
+
+def _delete_hours(db: sqlite3.Connection, start: int, stop: int) -> None:
     for table in _HOURLY_TABLES:
-        db.execute(f"DELETE FROM {table} WHERE hour >= ? AND hour < ?", hours)
-    db.execute("DELETE FROM days WHERE day >= ? AND day < ?", (days.start, days.stop))
+        db.execute(f"DELETE FROM {table} WHERE hour >= ? AND hour < ?", (start, stop))
 
 
 def _insert(db: sqlite3.Connection, row: StoredRow) -> None:

@@ -10,6 +10,7 @@ from cluster.base.files import matching_files
 from esnode.insights.accounting.copies.wire import CopyReply, CopyUpdate, unpack_day
 from esnode.insights.accounting.store import (
     DAMAGED_SUFFIX,
+    DayChange,
     StoreError,
     UsageLost,
     UsageStore,
@@ -71,11 +72,13 @@ class CopyFolder:
             return CopyReply(declined=declined)
         store = self.store(summary.node, summary.file)
         stored = store.days().versions
-        days = []
-        if update.part is not None and packed_day is not None:
-            day = update.part.day
-            stored[day] = update.versions[day]
-            days.append((day, stored[day], unpack_day(day, packed_day)))
+        change = None
+        part = update.part
+        # Changed hours fit only the version from which they start.
+        if part and packed_day is not None and part.base in (0, stored.get(part.day)):
+            stored[part.day] = update.versions[part.day]
+            rows = unpack_day(part.day, packed_day)
+            change = DayChange(part.day, stored[part.day], rows, is_whole=not part.base)
         missing = [day for day, version in update.versions.items() if stored.get(day) != version]
         if not missing:
             summary.revision = max(update.versions.values())
@@ -86,7 +89,7 @@ class CopyFolder:
             summary.complete_until = earlier.summary.complete_until
         with _as_store_error():
             self._folder.mkdir(mode=0o700, exist_ok=True)
-        store.update_copy(msgspec.json.encode(record), days, first_day=min(update.versions))
+        store.update_copy(msgspec.json.encode(record), change, first_day=min(update.versions))
         return CopyReply(wanted_day=max(missing, default=None))
 
     def age(self, now: float, live_nodes: Container[str]) -> None:

@@ -76,6 +76,8 @@ class CopySender:
         """When each holder gets its next update, and when a candidate may be asked again."""
         self._failed_at: dict[NodeId, float] = {}
         """When each holder's silence was last added up."""
+        self._sent: dict[NodeId, StoredDays] = {}
+        """What each holder had after its last complete update."""
         self._searched_at = -math.inf
         self._own_id: NodeId | None = None
         self._lock = trio.Lock()
@@ -199,24 +201,31 @@ class CopySender:
             raise StoreError("no usage is stored yet")
         versions = dict(sorted(versions.items())[-DAYS_MAX:])
         update = CopyUpdate(file, versions, stored_until, self._rates(), self._recorder.losses)
+        # A first attempt sends only the hours that the peer should lack, and a second one the day.
+        sent_file, bases = self._sent.pop(node_id, (file, {}))
         unsent = set(versions)
         day: int | None = max(versions, key=versions.__getitem__)  # the day that changed last
         while day is not None:
             if day not in unsent:
                 raise PeerRequestFailed("the holder has not stored a day")
-            unsent.remove(day)
-            current, packed = await self._recorder.read(partial(_read_packed, day=day))
+            base = bases.pop(day, 0)
+            if sent_file != file or base > versions[day]:  # the file was replaced or restored
+                base = 0
+            if not base:
+                unsent.remove(day)
+            current, packed = await self._recorder.read(partial(_read_packed, day=day, base=base))
             if current.file != file or day not in current.versions:
                 raise StoreError("the usage file has changed meanwhile")
             if len(packed) > DAY_BYTES_MAX:
                 raise StoreError("a day is too large to be copied")
             versions[day] = current.versions[day]
-            for part in day_parts(day, packed):
+            for part in day_parts(day, packed, base):
                 update.part = part
                 reply = await USAGE_COPY.ask(self._peers, node_id, update)
                 if reply.declined:
                     raise _Declined(reply.declined)
                 day = reply.wanted_day
+        self._sent[node_id] = StoredDays(file, versions)
 
     async def _load_holders(self) -> None:
         """Without the file, the ranking of the peers usually leads to the same holders again."""
@@ -242,6 +251,6 @@ class CopySender:
         return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
 
 
-def _read_packed(store: UsageStore, day: int) -> tuple[StoredDays, bytes]:
-    days, rows = store.read_day(day)
+def _read_packed(store: UsageStore, day: int, base: int) -> tuple[StoredDays, bytes]:
+    days, rows = store.read_day(day, base)
     return days, pack_day(rows)

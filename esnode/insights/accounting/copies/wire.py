@@ -2,7 +2,7 @@
 
 Each request lists the versions of the file's days, and may carry one part of a day. The reply names
 a day that the holder still lacks. A copy is complete when the holder lacks none. An update usually
-takes one request, because only the current day has changed.
+takes one request with the current hour, because nothing else has changed.
 """
 
 import io
@@ -36,6 +36,8 @@ class DayPart(msgspec.Struct):
     offset: Annotated[int, msgspec.Meta(ge=0, le=DAY_BYTES_MAX)]
     data: Annotated[bytes, msgspec.Meta(max_length=PART_BYTES_MAX)]
     is_last: bool
+    base: _Version = 0
+    """If set, the day has only the hours that changed after this version of it."""
 
 
 class CopyUpdate(msgspec.Struct):
@@ -73,11 +75,11 @@ def pack_day(rows: Iterable[StoredRow]) -> bytes:
     return zlib.compress(text.getbuffer())
 
 
-def day_parts(day: int, packed: bytes) -> Iterator[DayPart]:
+def day_parts(day: int, packed: bytes, base: int = 0) -> Iterator[DayPart]:
     """Cut a packed day into the parts of requests."""
     for offset in range(0, len(packed), PART_BYTES_MAX):
         end = offset + PART_BYTES_MAX
-        yield DayPart(day, offset, packed[offset:end], is_last=end >= len(packed))
+        yield DayPart(day, offset, packed[offset:end], is_last=end >= len(packed), base=base)
 
 
 def unpack_day(day: int, packed: bytes) -> Iterator[StoredRow]:

@@ -15,6 +15,7 @@ from esnode.insights.accounting.copies.wire import (
     CopyUpdate,
     DayPart,
     pack_day,
+    unpack_day,
 )
 from esnode.insights.accounting.store import UsageStore
 from esnode.insights.accounting.usage import (
@@ -68,6 +69,27 @@ async def test_changed_day_replaces_its_copy_and_no_other_day_is_sent(cluster, h
 
     assert {row["name"]: row["gpu_hours"] for row in report["rows"]} == {"job0": 72, "train": 73}
     assert cluster.requests == [("source", "holder", USAGE_COPY.kind)]
+
+
+async def test_only_changed_hours_are_sent_unless_the_holder_lacks_the_rest(cluster, holder):
+    source = cluster.add("source", hours=10)
+    await source.sender.finish()
+    (path,) = copies_on(holder)
+    outdated = path.read_bytes()
+    hours_sent = []
+
+    async def answer(peer, update):
+        hours_sent.append(len(list(unpack_day(DAY, update.part.data))))
+        return await holder.holder.answer_update(peer, update)
+
+    holder.handlers[USAGE_COPY] = answer
+    for hour, total in ((HOUR, 11), (HOUR + 9, 12)):
+        bucket = Bucket(hour, Consumer("slurm", "0", "job0", "user0"), "USD")
+        UsageStore(source.node.folder).add({bucket: Usage(3600)}, b"")
+        assert (await copied_report(holder, source))["total"]["gpu_hours"] == total
+        path.write_bytes(outdated)
+
+    assert hours_sent == [1, 1, 10]
 
 
 async def test_day_that_exceeds_a_request_arrives_in_parts(cluster, holder):
