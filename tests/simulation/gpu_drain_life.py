@@ -235,7 +235,7 @@ def every_message_of_a_renaming_names_the_handover(folder):
     assert commands_in(refusal) == [handover]
     assert commands_in(joined) == ["power join m2", handover], joined
     assert handover in commands_in(site.sign("power join m2 --yes", exit_code=1))
-    assert "--powered-off --replace-with m2`" in site.text("power status")
+    assert "add `--replace-with m2`" in site.text("power status")
     assert "--replace-with m2" in site.sign("cluster recover n2 --powered-off --dry-run")
     assert "GPU 0 of m2 stays drained (ecc)" in site.sign(f"{handover} --yes")
     assert_one_slot_each(site)

@@ -100,8 +100,8 @@ TRAITS: dict[str, Traits] = {
         Effect.VOIDS_GUARANTEE,
         "not included in the budget, so no job starts there",
         "Run `esnode power join {node}`. For a reimaged node, run `esnode cluster "
-        "recover {node} --powered-off` instead. For a replaced or renamed one, run `esnode cluster "
-        "recover OLD --powered-off --replace-with {node}`.",
+        "recover {node} --powered-off` instead. For a replaced or renamed one, name the old "
+        "node in that command, and add `--replace-with {node}`.",
         has_own_alert=True,
     ),
     UnmetKind.ABOVE_STATIC_SLOT: Traits(
