@@ -6,7 +6,6 @@ A node sends one letter for each controller, so that the modes take eight bytes 
 from collections.abc import Iterator, Mapping
 
 from esnode.base.inputs.errors import shortened_list
-from esnode.config import Config
 
 _KEYS = (
     "power_control",
@@ -23,8 +22,8 @@ _MODES = {"e": "enforce", "o": "observe", "x": "off"}
 _NAMES_MAX = 4
 
 
-def encode_modes(config: Config) -> str:
-    """Return the letters of a node's configured modes."""
+def encode_modes(config: object) -> str:
+    """Return the letters of the modes in a `Config`, whose module this one may not import."""
     return "".join(_LETTERS[getattr(config, key)] for key in _KEYS)
 
 
