@@ -77,6 +77,8 @@ ROUNDS_MAX = 4
 """Iterations between actuator and ledgers. Two suffice unless changes overlap."""
 _OPENING_SECONDS_MAX = 2.0
 """After this long, a slow disk leaves a node that has no cap yet at its floor."""
+_UNREAD_SECONDS_MAX = 10.0
+"""After this long, a node that can neither read its cap nor verify its ledger goes to its floor."""
 
 
 class RackPower:
@@ -167,6 +169,8 @@ class RackPower:
         self._is_leaving = False
         self._opening_seconds = inf
         """When this node began to wait for its first shares."""
+        self._unread_seconds = inf
+        """Since when a rollback check has lacked the cap in force."""
 
     def set_racks(self, racks: Mapping[NodeId, str]) -> None:
         """Set each node's rack. Call before `apply_configs` if a domain may span racks."""
@@ -834,13 +838,15 @@ class RackPower:
             # The ledger may be an old copy, so its shares must not raise the cap yet.
             view = self._actuator.view(now)
             if view.in_force_watts is None:
-                return None
+                return self._target_without_reading(now)
+            self._unread_seconds = inf
             if self._unverified_watts is None:
                 caps = (view.in_force_watts, view.wanted_watts, min(claims)[0])
                 self._unverified_watts = min(watts for watts in caps if watts is not None)
             claims.append((self._unverified_watts, "waiting for peers to verify the ledger"))
         else:
             self._unverified_watts = None
+            self._unread_seconds = inf
         if not claims:
             return None
         if all(domain.config is not None for domain in self._domains.values()):
@@ -848,6 +854,14 @@ class RackPower:
             self.regulation.resumed_cap_watts = None
         watts, self._reason = min(claims)
         return watts
+
+    def _target_without_reading(self, now: float) -> int | None:
+        """Wait for the cap in force, and then fail closed: a reboot has removed every limit."""
+        self._unread_seconds = min(self._unread_seconds, now)
+        if now - self._unread_seconds < _UNREAD_SECONDS_MAX:
+            return None
+        self._reason = "its cap cannot be read, and no peer has verified the ledger"
+        return 0
 
     def _awaits_first_shares(self, now: float) -> bool:
         """Whether an uncapped node's first shares are about to be durable.

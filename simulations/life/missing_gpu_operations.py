@@ -30,15 +30,6 @@ def boot_without_gpu(life: Cluster, node: str, reaction: str) -> None:
     is_drained = any(server.agent._components.gpu_drains.conditions())
     if len(hardware.gpus) < 2 or is_faulty or is_drained:
         raise Skip
-    # A known limit: a node that cannot bound its draw writes no limit, not even a policy's, until
-    # its peers have verified its ledger.
-    may_be_unverified = (
-        life.network.isolated
-        or life.destroyed
-        or not all(one.agent for one in life.servers.values())
-    )
-    if may_be_unverified and node in life.expected.policies:
-        raise Skip
     wait(life, _LISTING_SECONDS)
     operations.power_off(life, node)
     gpu = hardware.pull_last_gpu()

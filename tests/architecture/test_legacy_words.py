@@ -20,7 +20,7 @@ EXCEPTIONS = {
     # The word has its ordinary meaning: money, a nearby GPU or host, or an entry of an ARP table.
     r"\w*currenc(y|ies)": r"accounting|metrics|derive|registry|config|snapshot|meters|usage"
     r"|changing_node",
-    r"\w*currenc(y|ies)\w*": r"rates\.py",
+    r"\w*currenc(y|ies)\w*": r"rates\.py|accounting",
     r"fold_currency": "",
     r"\w*neighbour\w*": r"drivers|model|metrics|telemetry|topology|gpu_detail|probe_targets"
     r"|builders|simulation|aiops|local_scheduler",

@@ -919,3 +919,10 @@ def test_jobs_wait_for_their_predecessors_and_their_at_most_and_no_longer(step):
 )
 def test_jobs_that_combine_options_run_as_under_a_central_scheduler(seed, words):
     assert "every start was compared" in transcript(seed, f"wait 3; mixed-queue n1 {words}")
+
+
+def test_isolated_node_that_boots_without_a_gpu_lowers_the_others():
+    text = transcript(TWO_GPUS_EACH, f"{BUDGET}; isolate n1; boot-without-gpu n1 repair")
+
+    # The trace has a line for each write, with the limits of each node's GPUs.
+    assert re.search(r"  n1 20[01] W  ", text.partition("> boot-without-gpu")[2])
