@@ -57,6 +57,9 @@ def free_port():
 class Site(contextlib.AbstractContextManager):
     """A large site. With `has_budgets`, every rack and row has its budget from the start."""
 
+    agent_program = TIMED_AGENT
+    stand_ins_class = StandIns
+
     def __init__(self, nodes, rack_nodes=8, row_nodes=144, has_budgets=True, has_summaries=True):
         self.count, self.rack_nodes = nodes // rack_nodes * rack_nodes, rack_nodes
         self._agents = []
@@ -109,7 +112,7 @@ class Site(contextlib.AbstractContextManager):
             self._sign_budgets()
         if not (pid := os.fork()):
             try:
-                trio.run(StandIns(self).run)
+                trio.run(self.stand_ins_class(self).run)
             except Exception:
                 sys.excepthook(*sys.exc_info())
             finally:
@@ -126,7 +129,7 @@ class Site(contextlib.AbstractContextManager):
 
     def _start_agent(self):
         with open(self.root / "log", "a") as log:
-            command = [sys.executable, "-P", "-c", TIMED_AGENT, "agent"]
+            command = [sys.executable, "-P", "-c", self.agent_program, "agent"]
             self.agent = subprocess.Popen(command, env=self.env, stdout=log, stderr=log)
         self._agents.append(self.agent)
         self.wait(Path(self.env["ESNODE_STATE_DIR"], "agent.sock").exists)
