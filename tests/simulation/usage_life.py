@@ -107,6 +107,7 @@ def replaced_node_stays_in_the_bill_at_the_clusters_prices(folder):
     assert "2026-12-31 24.00 - 48.00 USD 24.00 6.00 USD" in text, text
     assert "1/4 nodes drew 96.00 kWh, which cost 24.00 USD" in text, text
     assert "which is complete up to 2027-01-15T09:00" in text, text
+    assert "Usage after that time is lost, because" in text, text
     assert "comes from a copy on" in site.run(f"report {PAST} --csv").output
 
 
@@ -123,6 +124,7 @@ def dead_node_loses_five_minutes_at_most_and_a_stopped_one_nothing(folder):
     site.servers["n2"].stop()
     site.sleep(1)
     assert site.hours("--by node", exit_code=1)["n2"] == pytest.approx(own, abs=1e-6)
+    assert "lost" not in site.run("report --by node").output
 
 
 def renamed_node_counts_once(folder):

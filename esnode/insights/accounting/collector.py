@@ -86,7 +86,13 @@ async def collect_report(
     ]
     copied = [
         CopyAnswer(
-            _name(survey, summary), summary.rack, page, survey.names[holder], summary.complete_until
+            _name(survey, summary),
+            summary.rack,
+            page,
+            survey.names[holder],
+            summary.complete_until,
+            is_final=summary.is_final,
+            is_node_down=summary.node in survey.silent and not survey.is_gone(summary.node),
         )
         for (summary, holder), page in copies.values()
         if page.rows or page.node_energy or page.error or summary.node in missing
@@ -212,6 +218,7 @@ async def locate_usage(peers: ClusterPeers, local_page: ReadPage) -> UsageCopies
                     UsageCopy(
                         holder=survey.names[holder],
                         complete_until=optional_utc_text(summary.complete_until),
+                        is_final=summary.is_final,
                     )
                     for summary, holder in index.copies_of(file)
                 ],

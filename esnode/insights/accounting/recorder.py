@@ -162,6 +162,11 @@ class UsageRecorder:
         return await self._in_thread(partial(work, self._store))
 
     @property
+    def is_storing(self) -> bool:
+        """Whether the last write succeeded, and the agent's downtime has been counted."""
+        return not self._write_error and self._downtime is None
+
+    @property
     def losses(self) -> list[Loss]:
         """The periods whose usage is known to be missing."""
         return [Loss(reason, *period) for reason, period in self._losses.items()]

@@ -70,6 +70,8 @@ class CopyAnswer(NamedTuple):
     page: UsagePage
     holder: str
     complete_until: float | None
+    is_final: bool = False
+    is_node_down: bool = False
 
 
 @dataclass(slots=True)
@@ -136,6 +138,8 @@ def build_report(
             **_node(copy.node, copy.page, query),
             holder=copy.holder,
             complete_until=optional_utc_text(copy.complete_until),
+            is_final=copy.is_final,
+            is_node_down=copy.is_node_down,
         )
         for copy in copies
     ]

@@ -286,6 +286,13 @@ class CopySummary(msgspec.Struct):
     """None until the copy has every day of the file."""
     is_outlived: bool = False
     """The holder has seen the node running long after the copy's last update."""
+    has_final_update: bool = False
+    """The copy's last update was complete, and came from a clean stop of the node's agent."""
+
+    @property
+    def is_final(self) -> bool:
+        """Whether the node is known to have recorded nothing after this copy."""
+        return self.has_final_update and not self.is_outlived
 
 
 class UsagePage(msgspec.Struct, kw_only=True):

@@ -69,6 +69,10 @@ class ReportCopy(ReportNode):
     holder: str
     complete_until: str | None
     """Null if the holder never received the whole file."""
+    is_final: bool
+    """The copy ends with a clean stop of the node's agent. Otherwise, it lacks later usage."""
+    is_node_down: bool
+    """The node is still a member, so its later usage may return with it."""
 
 
 class UsageReport(TypedDict):
@@ -93,6 +97,8 @@ class UsageCopy(TypedDict):
 
     holder: str
     complete_until: str | None
+    is_final: bool
+    """The copy ends with a clean stop of the node's agent."""
 
 
 class UsageLocation(TypedDict):

@@ -74,4 +74,9 @@ def _place(node: UsageLocation) -> str:
     if not copies:
         return ""
     holders = shortened_list([copy["holder"] for copy in copies])
-    return f"stays in the reports up to {copies[0]['complete_until']}; copied to {holders}"
+    place = f"stays in the reports up to {copies[0]['complete_until']}; copied to {holders}"
+    if copies[0]["is_final"]:
+        return place
+    return (
+        f"{place}. Usage after that time is lost, because the copy does not end with a clean stop."
+    )

@@ -6,7 +6,13 @@ from typing import NamedTuple
 from esnode.base.inputs.errors import shortened_list
 from esnode.base.inputs.ranges import range_list
 from esnode.base.text import UNKNOWN, number
-from esnode.model.documents.report import ReportFigures, ReportNode, ReportRow, UsageReport
+from esnode.model.documents.report import (
+    ReportCopy,
+    ReportFigures,
+    ReportNode,
+    ReportRow,
+    UsageReport,
+)
 
 _NAMES_SHOWN = 5
 _AT_LEAST = ">="
@@ -166,19 +172,36 @@ def whole_nodes(document: UsageReport) -> WholeNodes | None:
 
 
 def copy_notes(document: UsageReport) -> Iterator[str]:
-    """Yield which usage comes from copies, and up to when each copy is complete."""
+    """Yield which usage comes from copies, up to when each is complete, and what is lost."""
     answered = {node["name"] for node in document["nodes"]}
     copies = [copy for copy in document.get("copies", ()) if copy["complete_until"]]
+    last_ends = _copied_until(document)
+
+    def loss(copy: ReportCopy, end: str) -> str:
+        if copy["is_final"]:
+            return ""
+        if copy["name"] in answered or copy["complete_until"] != last_ends[copy["name"]]:
+            return f"Usage from {end} until the node began a new usage file is lost."
+        if copy["is_node_down"]:
+            return f"Usage after {end} is lost unless the node returns with its disk."
+        return f"Usage after {end} is lost, because the copy does not end with a clean stop."
+
     for copy in copies[:_NAMES_SHOWN]:
         usage = "earlier usage" if copy["name"] in answered else "usage"
         yield (
             f"The {usage} of {copy['name']} comes from a copy on {copy['holder']}, which is "
-            f"complete up to {copy['complete_until']}."
-        )
+            f"complete up to {copy['complete_until']}. {loss(copy, 'that time')}"
+        ).rstrip()
     if others := copies[_NAMES_SHOWN:]:
         names = range_list(list(dict.fromkeys(copy["name"] for copy in others)), 32)
         earliest = min(copy["complete_until"] or "" for copy in others)
         yield f"The usage of {names} comes from copies, all complete at least up to {earliest}."
+        names_by_loss: dict[str, list[str]] = {}
+        for copy in others:
+            if text := loss(copy, "the copy's end"):
+                names_by_loss.setdefault(text, []).append(copy["name"])
+        for text, losing in names_by_loss.items():
+            yield f"For {range_list(list(dict.fromkeys(losing)), 32)}: {text}"
 
 
 def _copied_until(document: UsageReport) -> dict[str, str]:

@@ -84,6 +84,7 @@ class CopyFolder:
             summary.revision = max(update.versions.values())
             # A node whose clock is ahead must not claim a period that has yet to pass.
             summary.complete_until = min(update.stored_until, record.updated_unix_seconds)
+            summary.has_final_update = update.is_final
         elif earlier is not None:
             summary.revision = earlier.summary.revision
             summary.complete_until = earlier.summary.complete_until

@@ -80,6 +80,7 @@ class CopySender:
         """What each holder had after its last complete update."""
         self._searched_at = -math.inf
         self._own_id: NodeId | None = None
+        self._is_finishing = False
         self._lock = trio.Lock()
         self._check = trio.CancelScope()
         self._thread = trio.CapacityLimiter(1)
@@ -101,7 +102,11 @@ class CopySender:
             async with self._lock:
                 self._due.clear()
                 self._searched_at = -math.inf
-                await self._update_due_copies()
+                self._is_finishing = True
+                try:
+                    await self._update_due_copies()
+                finally:
+                    self._is_finishing = False  # a node that has left may join again
 
     async def _update_due_copies(self) -> None:
         own = self._peers.own()
@@ -196,11 +201,14 @@ class CopySender:
         """
         await self._recorder.flush()
         stored_until = self._recorder.stored_until  # before the days, which may only be newer
+        is_final = self._is_finishing and self._recorder.is_storing
         file, versions = await self._recorder.read(UsageStore.days)
         if stored_until is None or not versions:
             raise StoreError("no usage is stored yet")
         versions = dict(sorted(versions.items())[-DAYS_MAX:])
-        update = CopyUpdate(file, versions, stored_until, self._rates(), self._recorder.losses)
+        update = CopyUpdate(
+            file, versions, stored_until, self._rates(), self._recorder.losses, is_final=is_final
+        )
         # A first attempt sends only the hours that the peer should lack, and a second one the day.
         sent_file, bases = self._sent.pop(node_id, (file, {}))
         unsent = set(versions)

@@ -51,6 +51,8 @@ class CopyUpdate(msgspec.Struct):
     rates: Rates
     losses: list[Loss] = []
     part: DayPart | None = None
+    is_final: bool = False
+    """The caller is stopping or leaving its cluster, and has stored all its usage."""
 
 
 class CopyReply(msgspec.Struct, omit_defaults=True):

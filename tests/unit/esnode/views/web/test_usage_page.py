@@ -42,6 +42,7 @@ async def test_page_has_the_days_in_order_and_says_where_a_copy_ends():
     assert 0 < days.find("2020-02-29") < days.find("2020-03-01")
     assert "It cost 0.50 EUR. With CPUs and fans, the node cost 1.25 EUR." in text
     assert "n2 comes from a copy on n1, which is complete up to 2020-03-01 21:00" in text
+    assert "Usage after that time is lost" in text
 
 
 def test_names_from_a_copy_are_hidden_like_any_others():
