@@ -104,11 +104,12 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
             continue
         match command:
             case Drain(node_id=node_id, is_on=True, reason=reason):
-                drained[node_id] = reason or _NO_REASON
+                drained[node_id] = reason or drained.get(node_id, _NO_REASON)
             case Drain(node_id=node_id):
                 drained.pop(node_id, None)
             case GpuDrain(node_id=node_id, uuid=uuid, is_on=True, reason=reason):
-                drained_gpus.setdefault(node_id, {})[uuid] = reason or _NO_REASON
+                reasons = drained_gpus.setdefault(node_id, {})
+                reasons[uuid] = reason or reasons.get(uuid, _NO_REASON)
             case GpuDrain(node_id=node_id, uuid=uuid):
                 drained_gpus.get(node_id, {}).pop(uuid, None)
             case Reclaim(job=job, epoch=epoch):

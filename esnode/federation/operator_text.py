@@ -270,7 +270,7 @@ def _describe_job_command(kind: str, body: bytes, name_of: NodeNameLookup) -> st
         case GpuDrain(node_id=node_id, uuid=uuid, is_on=True, reason=reason):
             return f"{uuid} of node {name_of(node_id)} is to be drained{_note_suffix(reason)}"
         case GpuDrain(node_id=node_id, uuid=uuid):
-            return f"{uuid} of node {name_of(node_id)} is no longer drained"
+            return f"{uuid} of node {name_of(node_id)} accepts jobs again"
         case Reclaim(job=job, from_node=source) as reclaim if is_cancellation(reclaim):
             return f"job {job} of the removed node {name_of(source)} was cancelled"
         case Reclaim(job=job, from_node=source, to_node=target, evidence=evidence):

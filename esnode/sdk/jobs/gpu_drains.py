@@ -151,9 +151,8 @@ def plan_gpu_undrain(session: Session, node: str, gpu: int | str) -> RecordPlan:
         listed = f"its drained GPUs are {', '.join(drained)}" if drained else "none is drained"
         raise InvalidRequest(f"{name} {problem} GPU {str(gpu)!r}; {listed}")
     warnings = list(_remaining_faults(status, name, named))
-    if named.uuid not in drained:
-        others = f"; its drained GPUs are {', '.join(drained)}" if drained else ""
-        warnings.append(f"{named.label} of {name} was not drained{others}")
+    if drained and named.uuid not in drained:  # the operator may have meant one of these
+        warnings.append(f"other GPUs of {name} stay drained: {', '.join(drained)}")
     if node_id_of(row) in commands.drained:
         warnings.append(f"{name} itself stays drained until `esnode cluster undrain {name}`")
     return RecordPlan(
