@@ -913,8 +913,9 @@ class RackPower:
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case hardware.GateOpened() if self._is_parked:
                     reason = (
-                        f"this node has no slot in {self._unlisted_in}: its draw is not "
-                        "covered by the budget; run `esnode power join`"
+                        f"this node has no slot in {self._unlisted_in}, so no budget covers its "
+                        "draw; if it is new, run `esnode power join`; if renamed, use "
+                        "`cluster recover --replace-with`"
                     )
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case _:

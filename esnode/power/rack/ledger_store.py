@@ -219,7 +219,11 @@ class LedgerStore:
             first = entries[0]
             if isinstance(first, LedgerSnapshot) and first.state.node_id != local_id:
                 _move_aside(path, first.state.node_id)
-                notes.append(f"{path}: belongs to another key; renamed with that node's ID")
+                notes.append(
+                    f"{path} was written under another node identity, so the agent does not use "
+                    f"it, and it was moved to {path.name}.{first.state.node_id.short}. After a "
+                    "node is renamed, this is expected and needs no action"
+                )
                 return
             state = replay(LedgerState(node_id=local_id, domain_id=domain_id), entries)
         except StorageError as error:

@@ -77,8 +77,9 @@ TRAITS: dict[str, Traits] = {
         Effect.BLOCKS_WORK,
         "a GPU's draw cannot be bounded, so a budget holds the other GPUs at their lowest limits, "
         "and no job starts",
-        "For a card without power limits, set power_rest_watts to the node's reserve plus that "
-        "card's maximum draw, and restart the agent. Otherwise repair the GPU or its driver.",
+        "If a GPU was removed on purpose, run `esnode node accept-gpus` on its node. For a card "
+        "without power limits, set power_rest_watts to the node's reserve plus that card's "
+        "maximum draw, and restart the agent. Otherwise repair the GPU or its driver.",
     ),
     UnmetKind.GPU_LOST: Traits(
         Effect.NEEDS_REPAIR,

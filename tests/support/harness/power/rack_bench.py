@@ -37,6 +37,7 @@ class Server:
         self.has_meter = True
         self.is_refusing = False
         self.is_gate_open = False
+        self.gate_reason = ""
         self.is_connected = True
         self.power = RackPower(
             own_id=node_id,
@@ -152,6 +153,7 @@ class RackBench:
                 following = power.handle_write_result(server.cap_watts, self.now)
             case GateOpened() | GateClosed():
                 server.is_gate_open = isinstance(effect, GateOpened)
+                server.gate_reason = effect.reason if isinstance(effect, GateClosed) else ""
             case SendMessage() if server.is_connected:
                 return [
                     (peer, answer)

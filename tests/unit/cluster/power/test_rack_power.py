@@ -89,6 +89,9 @@ def test_machine_without_a_slot_in_its_rack_is_parked():
     rack.wait(10)
 
     assert (stranger.cap_watts, stranger.is_gate_open) == (0, False)
+    # A renamed node that follows `power join` takes a second slot.
+    assert "if it is new, run `esnode power join`" in stranger.gate_reason
+    assert "`cluster recover --replace-with`" in stranger.gate_reason
 
 
 def test_node_without_a_slot_in_a_feed_above_its_rack_is_parked():

@@ -150,3 +150,7 @@ def test_summary_of_a_large_rack_stays_small(width, start):
 
     assert len(data) < 450
     assert start in summary_text(decode_rack_state(data).power.unmet[0], "r01")
+
+
+def test_advice_for_an_unbounded_gpu_covers_a_deliberate_removal():
+    assert "`esnode node accept-gpus`" in TRAITS[K.GPU_UNBOUNDED].remedy
