@@ -28,7 +28,12 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
 
     def add_controls(app: App) -> None:
         components.insights.add_controls(app)
-        add_gpu_acceptance(app, components.expected_gpus, components.power.deps.ledger_store)
+        add_gpu_acceptance(
+            app,
+            components.expected_gpus,
+            components.power.deps.ledger_store,
+            components.condition_monitor.peers.own_name,
+        )
 
     _register_control_status_sections(components)
     endpoints = Endpoints(

@@ -132,6 +132,8 @@ class GpuAcceptance(TypedDict):
     """What `esnode node accept-gpus` would change, or has changed."""
 
     schema: str
+    node: str
+    """The node's name, or its hostname outside a cluster."""
     removed_gpus: list[AbsentGpu]
     lost_gpus: list[AbsentGpu]
     """The driver still counts these GPUs, so they stay expected."""

@@ -18,6 +18,10 @@ class GpuAcceptancePlan(Plan):
 
     preview: GpuAcceptance
 
+    def __str__(self) -> str:
+        text = super().__str__()
+        return text if self.steps else f"{self.preview['node']}: {text}"
+
     def _execute(self, run: Run) -> bool:
         def send() -> GpuAcceptance:
             body = {"removed_gpus": [gpu["uuid"] for gpu in self.preview["removed_gpus"]]}

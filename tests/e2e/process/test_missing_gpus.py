@@ -49,7 +49,7 @@ def test_gpu_is_lost_under_a_budget_and_then_accepted(tmp_path):
         node.wait_for_record()
         node.run("power budget set r01 5kW --yes")
         node.wait_for("power gate")
-        assert "nothing to change" in node.run("node accept-gpus")
+        assert "n1: nothing to change" in node.run("node accept-gpus")
         agent.end()
     node.run("simulated fault 2 missing")
     node.run("simulated reboot")

@@ -1,6 +1,6 @@
 """Control routes with which an operator accepts that GPUs were removed from the node."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from esnode.agent.api.access.requests import set_subject
 from esnode.agent.api.request_body import BadRequest, json_body
@@ -13,7 +13,9 @@ from esnode.power.enforce.boot_records import forget_gpu_count, read_gpu_count
 from esnode.power.rack.ledger_store import LedgerStore
 
 
-def add_gpu_acceptance(app: App, expected: ExpectedGpus, power_store: LedgerStore) -> None:
+def add_gpu_acceptance(
+    app: App, expected: ExpectedGpus, power_store: LedgerStore, node_name: Callable[[], str]
+) -> None:
     """Add the preview and the change."""
 
     async def preview() -> GpuAcceptance:
@@ -22,6 +24,7 @@ def add_gpu_acceptance(app: App, expected: ExpectedGpus, power_store: LedgerStor
         # A GPU that the driver still counts is in the machine, so its removal cannot be accepted.
         return {
             "schema": ABSENT_GPUS.schema,
+            "node": node_name(),
             "removed_gpus": _rows([gpu for gpu in absent if not gpu.lost_name]),
             "lost_gpus": _rows([gpu for gpu in absent if gpu.lost_name]),
             "budget_gpu_count": count if count > expected.present_count else None,
