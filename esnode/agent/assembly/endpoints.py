@@ -14,6 +14,7 @@ from esnode.agent.assembly.observations import unusable_gpus
 from esnode.agent.controller import Controller
 from esnode.config import LoadedConfig
 from esnode.drivers.release import GpuReleaseManager
+from esnode.federation.cluster_peers import ClusterPeers
 from esnode.model.routes.control import REPORT, USAGE_COPIES
 
 
@@ -32,7 +33,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
             app,
             components.expected_gpus,
             components.power.deps.ledger_store,
-            components.condition_monitor.peers.own_name,
+            ClusterPeers(components.cluster, components.state_folder).own_name,
         )
 
     _register_control_status_sections(components)
