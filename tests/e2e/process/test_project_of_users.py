@@ -158,7 +158,7 @@ def test_a_job_is_moved_and_recovered_only_to_its_very_folder(tmp_path):
         submit = ("job", "submit", "--parsable", "--preemptible", "--", "sh", "run.sh")
         job = run(THREE, *submit).split()[0]
         wait_until(lambda: rack.job(THREE, job)["backup_node"], seconds=60, why="the backup")
-        wait_until((home / "result").exists, seconds=60, why="the start")
+        wait_until((home / "result").read_text, seconds=60, why="the start")
         write_files(home, {"config.yaml": "edited"})
         assert "another folder of that name" in run(THREE, "migrate", job, "--to", TWO)
         assert rack.job(THREE, job)["backup_node"] == ONE
