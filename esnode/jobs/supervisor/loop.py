@@ -42,6 +42,7 @@ from esnode.jobs.supervisor.processes import (
     Cgroup,
     all_pids,
     kill_everyone,
+    kill_orphaned_fork_servers,
     signal_each,
     tagged_processes,
 )
@@ -288,6 +289,7 @@ class JobSupervisor:
             self.fence_at = now + FENCE_SECONDS
             if read_fence() > self.epoch:
                 self.handle(Event.FENCE)
+            kill_orphaned_fork_servers(self.main_pid)
             has_output = self.state["output_bytes_total"] != self.output.written_total
             if now - self.kept_at >= (KEEP_OUTPUT_SECONDS if has_output else _HEARTBEAT_SECONDS):
                 self.persist()

@@ -12,6 +12,7 @@ from collections.abc import Callable, Container
 from esnode.base.syscalls import pidfd_open, pidfd_send_signal
 from esnode.jobs.hook.esnode_hook.process_environments import EnvironmentReader
 from esnode.jobs.hook.esnode_hook.process_tree import ProcessSet, start_ticks
+from esnode.jobs.hook.esnode_hook.python_helpers import is_fork_server
 from esnode.jobs.supervisor.launch_file import Launch
 
 HOLD_ROUNDS = 10
@@ -182,3 +183,20 @@ def kill_everyone(cgroup: Cgroup, find: Callable[[], ProcessSet]) -> None:
         held.update(new)
     signal_each(held, signal.SIGKILL)
     cgroup.thaw()
+
+
+def kill_orphaned_fork_servers(main_pid: int) -> None:
+    """Kill each fork server of `multiprocessing` whose program has died.
+
+    Such a server waits for its workers, and a DataLoader's workers wait for the server. They would
+    keep a pipe to `tee` open, so that the job never ends.
+    """
+    try:
+        with open(f"/proc/self/task/{os.getpid()}/children", "rb") as file:
+            children = [int(word) for word in file.read().split()]
+    except OSError:  # a kernel without CONFIG_PROC_CHILDREN
+        return
+    for pid in children:
+        # The PID of a child cannot be reused until this process reaps it.
+        if pid != main_pid and is_fork_server(pid):
+            _signal_bare(pid, signal.SIGKILL)

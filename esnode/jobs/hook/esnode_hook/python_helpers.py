@@ -37,6 +37,15 @@ def helper_kind(pid: int, command_line: bytes) -> str | None:
     return FORK_SERVER if is_renamed and _has_inherited_listener(pid) else None
 
 
+def is_fork_server(pid: int) -> bool:
+    """Return whether a process is a fork server itself, and not one of its workers."""
+    try:
+        with open(f"/proc/{pid}/cmdline", "rb") as file:
+            return helper_kind(pid, file.read()) == FORK_SERVER and _has_inherited_listener(pid)
+    except OSError:
+        return False
+
+
 def _has_inherited_listener(pid: int) -> bool:
     """Only a fork server gets a listening socket of `multiprocessing` from its parent."""
     try:
