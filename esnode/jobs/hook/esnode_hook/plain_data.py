@@ -59,6 +59,17 @@ class Part(NamedTuple):
     """The same for all views of one tensor or array."""
     writes_count: int = 0
     """A tensor's count of changes in place, which also shows those that a sample misses."""
+    is_shared: bool = False
+    """Whether a CPU tensor is in shared memory."""
+
+    def is_moved_from(self, earlier: Part) -> bool:
+        """Return whether a tensor has only been moved to shared memory.
+
+        PyTorch does that to a data set when it sends it to workers that are not forks.
+        """
+        has_moved = self.is_shared and not earlier.is_shared
+        is_unwritten = self.writes_count == earlier.writes_count
+        return has_moved and is_unwritten and self.position == earlier.position
 
 
 class _NotPlain(Exception):
@@ -251,7 +262,8 @@ def parts(value: Any) -> tuple[Part, ...]:
     for position, item in waiting:
         if is_tensor(item) and is_whole(item):
             writes_count = 0 if item.is_inference() else item._version
-            found.append(Part(position, item.data_ptr(), _memory(item), writes_count))
+            is_shared = item.device.type == "cpu" and item.is_shared()
+            found.append(Part(position, item.data_ptr(), _memory(item), writes_count, is_shared))
         elif type(item) not in _SCALARS:
             if not is_instance(item, (tuple, PurePath)):
                 found.append(Part(position, id(item), _memory(item)))

@@ -123,8 +123,14 @@ class Slot(NamedTuple):
 
     def equals(self, other: Slot | None) -> bool:
         """Return whether the value is known to be that of an earlier walk."""
-        is_same = other is not None and (self.digest, self.parts) == (other.digest, other.parts)
-        return is_same and self.kind != UNKNOWN
+        if other is None or self.digest != other.digest or self.kind == UNKNOWN:
+            return False
+        # Workers can write to shared memory uncounted, so only a digest of every item is evidence.
+        is_hashed_whole = self.size_bytes <= plain_data.HASHED_BYTES_MIN
+        return len(self.parts) == len(other.parts) and all(
+            part == earlier or (is_hashed_whole and part.is_moved_from(earlier))
+            for part, earlier in zip(self.parts, other.parts)
+        )
 
 
 def walk(roots: dict[str, Root], volatile: Volatile) -> dict[str, Slot]:
