@@ -69,7 +69,7 @@ def record_line(
     signer = operator_of(record.signed_by) if operator_of else record.signed_by.short
     if signed.is_detached:
         return _describe_limit_record(signed, signer)
-    statement = _describe_statement(signed, node_name)
+    statement = describe_statement(signed, node_name)
     return f"record {record.sequence} by operator '{signer}': {statement}"
 
 
@@ -94,7 +94,7 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     )
 
 
-def _describe_statement(signed: SignedRecord, name_of: NodeNameLookup) -> str:
+def describe_statement(signed: SignedRecord, name_of: NodeNameLookup) -> str:
     match signed.record.statement:
         case OperatorAdded(certificate_der=der):
             return f"registered {_operator_key(der)}"

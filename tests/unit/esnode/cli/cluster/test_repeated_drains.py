@@ -5,7 +5,7 @@ import pytest
 from cluster.base.ids import NodeId
 from cluster.identity.credentials import load_operator
 from cluster.migration.commands import read_workload_commands
-from esnode.federation.operator_text import _describe_statement
+from esnode.federation.operator_text import describe_statement
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import fake_agent, of_cluster
 from tests.support.harness.cluster.cluster_machines import new_machine
@@ -58,7 +58,7 @@ def test_undrain_of_an_open_gpu_answers_like_that_of_an_open_node(machine, agent
 
     for result in results:
         assert (result.exit_code, "warning" in result.output) == (0, False)
-    assert [_describe_statement(record, lambda _: "n3") for record in agent.records[-2:]] == [
+    assert [describe_statement(record, lambda _: "n3") for record in agent.records[-2:]] == [
         "node n3 accepts jobs again",
         "GPU-b of node n3 accepts jobs again",
     ]
