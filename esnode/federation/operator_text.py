@@ -95,6 +95,7 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
 
 
 def describe_statement(signed: SignedRecord, name_of: NodeNameLookup) -> str:
+    """Describe a record's command, without its number and its signer."""
     match signed.record.statement:
         case OperatorAdded(certificate_der=der):
             return f"registered {_operator_key(der)}"
