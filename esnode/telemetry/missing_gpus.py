@@ -14,7 +14,7 @@ from esnode.model.readings.snapshot import GpuState
 from esnode.telemetry.gpu_selection import ALL_GPUS, select_visible
 
 GRACE_SECONDS = 30.0
-"""A driver initializes one GPU after another, so this time begins anew with each listed GPU."""
+"""A driver initializes one GPU after another, so this time restarts with each listed GPU."""
 UNBOUND_GRACE_SECONDS = 120.0
 """Time for a GPU's kernel driver to load, which may happen well after the agent's start."""
 _OFF_THE_BUS = "is no longer on the PCI bus"

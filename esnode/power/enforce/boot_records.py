@@ -102,7 +102,7 @@ def read_gpu_count(folder: Path) -> int:
 
 
 def forget_gpu_count(folder: Path) -> None:
-    """Let the next discovery record the count anew. Raises `OSError`."""
+    """Let the next discovery record the count again. Raises `OSError`."""
     (folder / _COUNT_FILE).unlink(missing_ok=True)
 
 
