@@ -23,6 +23,7 @@ from esnode.insights.accounting.copies.selection import (
     is_covered,
     remaining_losses,
 )
+from esnode.insights.accounting.copies.unnamed_files import find_owners
 from esnode.insights.accounting.survey import NoAnswer, ReadPage, Survey
 from esnode.insights.accounting.usage import (
     HOUR_SECONDS,
@@ -135,7 +136,8 @@ async def _read_copies(survey: Survey, index: FileIndex, query: UsageQuery) -> _
         async with trio.open_nursery() as nursery:
             for copies in index.ownerless():
                 nursery.start_soon(read, copies)
-    return found
+        await find_owners(survey, found.values(), index.owners)
+    return {file: copy for file, copy in found.items() if file not in index.owners}
 
 
 def _restate_losses(survey: Survey, copies: _ReadCopies, hours: range) -> None:

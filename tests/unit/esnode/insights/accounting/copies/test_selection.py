@@ -104,14 +104,35 @@ async def test_clones_both_count_and_a_silent_one_is_named(nodes):
     ]
 
 
-async def test_rolled_back_node_does_not_count_beside_its_copy(nodes):
+def roll_back(node):
     async def answer_as_before(peer, query):
-        page = await nodes[2].api.answer(peer, query)
-        return type(page)(rows=page.rows, currency=page.currency)
+        page = await node.api.answer(peer, query)
+        return type(page)(rows=page.rows, currency=page.currency, first_hour=page.first_hour)
 
-    nodes[2].handlers = {USAGE: answer_as_before}
+    node.handlers = {USAGE: answer_as_before}
+
+
+async def test_rolled_back_node_does_not_count_beside_its_copy(nodes):
+    roll_back(nodes[2])
 
     assert await nodes[0].hours(by="node") == {"n0": 1, "n1": 2, "n2": 4}
+
+
+async def test_node_that_is_rolled_back_and_then_renamed_counts_once(cluster, nodes):
+    cluster.remove("n2")
+    renamed = cluster.add("m2")
+    shutil.copy(nodes[2].node.folder / FILE_NAME, renamed.node.folder)
+    roll_back(renamed)
+
+    assert await nodes[0].hours(by="node") == {"n0": 1, "n1": 2, "m2": 4}
+    assert [*usage_warnings(await nodes[0].report())] == []
+
+
+async def test_older_agent_with_other_usage_hides_no_copy(cluster, nodes):
+    cluster.remove("n2")
+    roll_back(cluster.add("m2", jobs=2))
+
+    assert await nodes[0].hours(by="node") == {"n0": 1, "n1": 2, "n2": 4, "m2": 2}
 
 
 async def test_copy_keeps_the_losses_of_its_node(nodes, monkeypatch):
