@@ -63,6 +63,9 @@ class Site:
         alerts = self.run("cluster alerts --json").document["alerts"]
         return {alert["code"]: alert["severity"] for alert in alerts if "gpu" in alert["code"]}
 
+    def rack_draw_watts(self):
+        return self.run("power status --json").document["domains"][0]["draw_watts"]
+
     def slots(self, rack="r01"):
         return [(slot.name, slot.node_id) for slot in self.life.config(rack).slots]
 
@@ -229,9 +232,12 @@ def every_message_of_a_renaming_names_the_handover(folder):
     site.sign("cluster drain n2 --gpu 0 --reason ecc")
     site.submit("pinned", "--node n1", "n1")
     handover = "cluster recover n2 --powered-off --replace-with m2"
+    site.sleep(30)  # until the job's draw is steady
+    before = site.rack_draw_watts()
 
     refusal, joined = site.join_under_new_name("n2", "m2")
 
+    assert site.rack_draw_watts() < 1.1 * before  # the machine counts under one name
     assert commands_in(refusal) == [handover]
     assert commands_in(joined) == ["power join m2", handover], joined
     assert handover in commands_in(site.sign("power join m2 --yes", exit_code=1))
@@ -240,6 +246,7 @@ def every_message_of_a_renaming_names_the_handover(folder):
     assert "GPU 0 of m2 stays drained (ecc)" in site.sign(f"{handover} --yes")
     assert_one_slot_each(site)
     assert "drained: ecc" in site.text("gpus m2")
+    assert site.run("power status", "n2").exit_code == 0
 
 
 def renaming_without_the_handover_takes_the_vacant_slot(folder):

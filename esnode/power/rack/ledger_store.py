@@ -21,6 +21,7 @@ from itertools import count
 from pathlib import Path
 from urllib.parse import quote, unquote
 
+import structlog
 import trio
 
 from cluster.base.durable import RecordLog, StorageError
@@ -40,6 +41,8 @@ from cluster.power.ledger.state import (
 from cluster.power.ledger.state_wire import decode_entry, encode_entry
 from cluster.power.units import PowerDomainId
 from esnode.power.gate import FOLDER
+
+_log = structlog.get_logger("esnode.power")
 
 KIND = "power-ledger"
 MARK = "power-ledger"
@@ -219,11 +222,14 @@ class LedgerStore:
             first = entries[0]
             if isinstance(first, LedgerSnapshot) and first.state.node_id != local_id:
                 _move_aside(path, first.state.node_id)
-                notes.append(
+                note = (
                     f"{path} was written under another node identity, so the agent does not use "
-                    f"it, and it was moved to {path.name}.{first.state.node_id.short}. After a "
-                    "node is renamed, this is expected and needs no action"
+                    f"it, and it was moved to {path.name}.{first.state.node_id.short}"
                 )
+                if is_present(self._marker_path(domain_id)):
+                    notes.append(note)  # it has replaced a ledger of this identity
+                else:  # as after a renaming, which needs no action
+                    _log.info("ledger_set_aside", detail=note)
                 return
             state = replay(LedgerState(node_id=local_id, domain_id=domain_id), entries)
         except StorageError as error:

@@ -17,8 +17,12 @@ FRESH_SECONDS = 10.0
 
 
 def is_fresh(report: PeerPowerReport) -> bool:
-    """Whether a report still describes its node."""
-    return (report.age_seconds or 0.0) <= FRESH_SECONDS and not report.is_off
+    """Whether a report still describes its node.
+
+    The machine of a node that has left may already report under a new name.
+    """
+    is_gone = report.is_off or report.has_left
+    return (report.age_seconds or 0.0) <= FRESH_SECONDS and not is_gone
 
 
 def domain_draw(

@@ -192,7 +192,6 @@ def test_the_ledger_of_another_key_is_set_aside(disk: Disk) -> None:
     (note,) = ledgers.notes
     assert "was written under another node identity" in note
     assert f"moved to {disk.path.name}.{OTHER.short}" in note
-    assert "After a node is renamed, this is expected and needs no action" in note
 
 
 async def test_torn_tail_is_truncated_and_reported(disk: Disk) -> None:
