@@ -60,7 +60,8 @@ def missing_jobs(
         if reported > len(known_jobs):
             warnings[node_id] = (
                 f"{reported - len(known_jobs)} of {reported} MISSING: no responding node has a "
-                "backup. Submit again any job that had not ended when the node failed"
+                "backup, so the names are unknown. A job that succeeded in the node's last seconds "
+                "also counts here. Submit again any job that had not ended when the node failed"
             )
         elif reported > len(recovered - ended) and not has_all_records:
             # A reclaim does not say whether its job was stopped.

@@ -33,6 +33,10 @@ if TYPE_CHECKING:
 
 _LOST_SECONDS = 30.0
 """How long no node may know a job before it counts as lost. A recovery takes a few seconds."""
+_RESULT_LOST = (
+    "its result went with {node}, which was removed. The job was not recovered, so it had either "
+    "succeeded or had no backup; check its output before you submit it again"
+)
 _OTHERS_PER_POLL = 4
 """Later jobs are polled in turns, so that their results are known if their node then goes down."""
 _TEMPORARY_REFUSALS = ("starting", "cluster-unavailable", "node-unreachable")
@@ -182,7 +186,7 @@ class JobWatch:
         elif self._missing_since_seconds is None:
             self._missing_since_seconds = monotonic_seconds()
         elif monotonic_seconds() - self._missing_since_seconds > _LOST_SECONDS:
-            self._end(None, f"{self._node_name} was removed, and the job was not recovered")
+            self._end(None, _RESULT_LOST.format(node=self._node_name))
 
     def _may_come_back(self) -> bool:
         """Without ended jobs, the listing has only members, and the jobs that can be recovered."""
