@@ -22,6 +22,7 @@ from esnode.base.times import optional_utc_text
 from esnode.jobs.inventory.external import ExternalWorkload
 from esnode.jobs.inventory.metering import ServedModels
 from esnode.jobs.inventory.pace import Training
+from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.checkpoint_evidence import (
     CheckpointEvidence,
     describe_training,
@@ -31,6 +32,7 @@ from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
+from esnode.jobs.model.project import project_of
 from esnode.jobs.model.records import Result
 from esnode.jobs.model.resume_verdict import ResumeVerdict, resume_verdict, stored_verdict
 from esnode.jobs.model.spec_parser import document_of
@@ -219,6 +221,7 @@ def describe_steps(training: Training) -> TrainingProgress:
 def describe_job(view: JobView) -> JobDocument:
     """Describe a job in full, for authorized callers."""
     spec = view.job.spec
+    project = project_of(caller_process(dict(spec.environment)).project) if spec else None
     return {
         "schema": JOB.schema,
         **summarize(view),
@@ -234,6 +237,8 @@ def describe_job(view: JobView) -> JobDocument:
         "user_gpu_limit": view.standing.gpu_limit if view.standing else None,
         "directory": None,
         "changed_files": None,
+        "submitted_commit": project.commit if project and project.commit else None,
+        "is_agent_root": None,
         "conflicts": None,
         "files_warning": None,
         "more_ids": None,

@@ -10,9 +10,10 @@ from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.project import NOT_STORED, Project, project_of
 from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.stored_scripts import HELD_FOR_MISSING
 from esnode.jobs.model.submitted_files import with_file_variables, with_project
 from esnode.jobs.process.file_versions import present_file_variables
-from esnode.jobs.process.project_access import renew_project, why_cannot_mount
+from esnode.jobs.process.project_access import renew_project, why_cannot_mount, would_be_held
 from esnode.jobs.process.user_access import PROGRAM_SECONDS
 from esnode.jobs.project.renewal import Renewal
 from esnode.model.uncoded_text import is_time_limit_reason
@@ -76,6 +77,10 @@ class FileKeeper:
             return PresentFiles(changed=[])
 
         with files_deadline(PROGRAM_SECONDS):
+            # With the present files, all held runs of a sweep would get the last run's values.
+            was_file_missing = job.is_start_refused and HELD_FOR_MISSING in job.reason
+            if was_file_missing and not await check_user_files(would_be_held, job):
+                return PresentFiles(changed=[])
             variables = await check_user_files(present_file_variables, job.spec, job.owner)
             present = caller_process(variables).files
             changed = [path for path, known in caller.files.items() if present.get(path) != known]
@@ -85,8 +90,13 @@ class FileKeeper:
             checksum = NOT_STORED if project.files_checksum and renewal.problem else ""
             spec = with_project(
                 with_file_variables(job.spec, variables),
-                project._replace(marker=renewal.marker, files_checksum=checksum),
-                keeps_files=renewal.has_files,
+                project._replace(
+                    marker=renewal.marker,
+                    files_checksum=checksum,
+                    commit=renewal.commit,
+                    files_count=renewal.files_count,
+                ),
+                keeps_files=bool(renewal.files_count),
             )
             return PresentFiles(
                 caller_process(dict(spec.environment)).file_variables(),

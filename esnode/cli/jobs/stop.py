@@ -162,7 +162,8 @@ def resume(
     cancelled.
 
     The job takes your present code and configuration. After a time limit it keeps the submitted
-    files, unless you add --restart.
+    files, unless you add --restart. A job that was held for a missing file always keeps them, once
+    you have restored that file.
 
     A pattern selects your jobs that failed, were stopped or were interrupted. It leaves out the
     same jobs as `esnode job wait`: those that you have cancelled or corrected, and old ones.

@@ -343,8 +343,12 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
             facts.append(("account", account))
         if spec.get("notify"):
             facts.append(("notify", "the operator's webhooks get a message when the job ends"))
+    if commit := job.get("submitted_commit"):
+        facts.append(("commit", f"{commit} (checked out when the job's files were submitted)"))
     for path in job.get("changed_files") or ():
-        facts.append(("warning", f"{path} changed between the submission and the last start"))
+        facts.append(
+            ("warning", f"{path} changed after the submission; the job may have read the change")
+        )
     if limit := job.get("power_limit_status"):
         facts.append(("limit", limit))
     if (warning := job.get("oom_warning")) and job["result"] is None:  # else the state names it

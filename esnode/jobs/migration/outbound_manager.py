@@ -41,7 +41,7 @@ from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.process.file_versions import Versions
-from esnode.jobs.process.project_access import has_lost_file
+from esnode.jobs.process.project_access import has_lost_file, would_be_held
 from esnode.jobs.process.runnable import named_paths
 from esnode.model.job_states import Phase
 
@@ -60,7 +60,7 @@ RESUMED = "resumed"
 """The cause of a migration resumed after a restart; the original cause is in its reason."""
 
 _URGENT_CAUSES = (Cause.DRAIN.word, Cause.FAULT.word, Cause.HEAT.word)
-"""A job leaves for these causes even if it must then wait for `job resume`."""
+"""A job leaves for these causes even if it then lacks a file. A drain asks `why_drain_waits`."""
 
 _NOT_HERE = {
     Phase.GONE: "the job has migrated to {to}",
@@ -71,13 +71,29 @@ _NOT_HERE = {
 EXPIRED = "the destination's certificate has expired; see `esnode cluster alerts`"
 
 
+def _keeps_files(job: Job) -> bool:
+    caller = caller_process(dict(job.spec.environment) if job.spec else {})
+    return bool(caller.scripts or caller.project)
+
+
+async def why_drain_waits(job: Job) -> str:
+    """Return why a drain must not stop a running job, which could not start again; else empty."""
+    if not job.is_live or not _keeps_files(job):
+        return ""
+    with files_deadline(PATHS_SECONDS):
+        if not await check_user_files(would_be_held, job):
+            return ""
+        # Other users can read this, so it must not name the file.
+        return (
+            "the job could not start again, because one of its submitted files was deleted, "
+            "renamed or replaced. Restore the file, or stop the job"
+        )
+    return "checking the job's files timed out"
+
+
 async def _check_restartable(job: Job) -> None:
     """Raise `JobRefused` if the job would be held after the move, or would lack a file."""
-    assert job.spec is not None
-    caller = caller_process(dict(job.spec.environment))
-    if not (caller.scripts or caller.project):
-        return
-    if await check_user_files(has_lost_file, job):
+    if _keeps_files(job) and await check_user_files(has_lost_file, job):
         # Other users can read this, so it must not name the file.
         raise JobRefused(
             f"job {job.id} cannot migrate: one of its submitted files was deleted, or was edited "

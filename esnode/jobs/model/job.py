@@ -15,6 +15,7 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.own_port import lacks_port, url_with_port
 from esnode.jobs.model.records import JobHistory, Result, StopPurpose, StopRequested
 from esnode.jobs.model.spec import JobSpec
+from esnode.jobs.model.stored_scripts import CHANGED_WHILE_RUNNING
 from esnode.jobs.model.variables import has_variables, variables_digest, without_variables
 from esnode.model.job_states import LIVE_PHASES, OWNED_PHASES, Phase
 from esnode.model.uncoded_text import start_error
@@ -24,6 +25,7 @@ class InvalidJobTransition(Exception):
     """A journal record is inconsistent with the job's current state."""
 
 
+_CHANGED_FILES = re.compile(f"""; ['"].* (?={CHANGED_WHILE_RUNNING})""")
 _CANNOT_START = "cannot start: "
 
 
@@ -223,10 +225,10 @@ class Job:
 
     @property
     def public_reason(self) -> str:
-        """The reason without the command or path that failed to start, which may be secret."""
+        """The reason without the user's paths or the command that failed, which may be secret."""
         is_refused = self.is_start_refused and self.phase is Phase.ENDED
         if not is_refused and not start_error(self.reason):  # in records before 0.3.0
-            return self.reason
+            return _CHANGED_FILES.sub("; submitted files ", self.reason)
         error = self.reason.rpartition(": ")[2]
         is_system_error = re.fullmatch(r"[A-Z][a-z/ ]+", error)  # as worded by strerror(3)
         return _CANNOT_START + (error if is_system_error else "see `esnode job show`")

@@ -103,6 +103,8 @@ class AttemptEnd:
     """An agent before 0.12.0 started the attempt, so its exit code 0 is a success all the same."""
     abandoned: str = ""
     """Describes the processes that were stopped because the command had exited."""
+    edit_note: str = ""
+    """Names the kept files that changed while the job ran, or says that those are unknown."""
 
 
 def is_requeued(job: Job, end: AttemptEnd) -> bool:
@@ -129,7 +131,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
             job=job.id,
             epoch=job.epoch,
             at_unix_seconds=now_unix_seconds,
-            reason=_joined(reason, loss),
+            reason=_joined(_joined(reason, loss), end.edit_note),
             is_retry=is_retry,
             progress_lost=loss,
             checkpoint=evidence,
@@ -157,7 +159,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         epoch=job.epoch,
         at_unix_seconds=now_unix_seconds,
         result=result,
-        reason=_joined(_joined(reason, end.abandoned), end.warning),
+        reason=_joined(_joined(_joined(reason, end.abandoned), end.edit_note), end.warning),
         has_oom_kill=has_oom_kill,
         progress_lost=loss,
         checkpoint=evidence,

@@ -32,6 +32,12 @@ class Project(NamedTuple):
     has_predecessors: bool
     files_checksum: str
     """Of the files that the spec itself records; empty if the store keeps no files for the job."""
+    needs_tracked_files: bool = False
+    """A start without a file that git tracked is held. Not for a model server, or before 0.14.0."""
+    commit: str = ""
+    """Checked out when the files were stored; empty if unknown."""
+    files_count: int = 0
+    """How many files the store keeps for the job; 0 before 0.14.0."""
 
     def encode(self) -> str:
         """Return the text that `project_of` reads."""
@@ -53,11 +59,11 @@ def files_checksum(files: Mapping[str, str]) -> str:
 def project_of(text: str) -> Project | None:
     """Read a project variable. Like every caller variable, an invalid one counts as absent."""
     try:
-        document = json.loads(text[:_CHARACTERS_MAX])
+        document = Project._field_defaults | json.loads(text[:_CHARACTERS_MAX])
         project = Project(*(document[field] for field in Project._fields))
     except ValueError, KeyError, TypeError, RecursionError:
         return None
-    if tuple(map(type, project)) != (str, str, bool, bool, str):
+    if tuple(map(type, project)) != (str, str, bool, bool, str, bool, str, int):
         return None
     are_paths = all(_is_absolute(path) for path in (project.folder, project.marker))
     return project if are_paths and is_marker(project.marker) else None

@@ -5,7 +5,11 @@ import zlib
 
 FILE_BYTES_MAX = 4 * 1024**2
 HELD_FOR_CHANGE = "To run the present files, use `esnode job resume`"
-"""Ends the reason of a job that did not start, because it could not get its submitted script."""
+"""Ends the reason of a job that did not start, because it could not get its submitted files."""
+HELD_FOR_MISSING = "To run the submitted files, undo that change before you resume the job"
+"""In such a reason: once the files are back, a resume keeps the submitted versions."""
+CHANGED_WHILE_RUNNING = "changed while the job ran"
+"""In a job's reason, this follows the quoted names of kept files."""
 
 
 def checksum_of(content: bytes) -> str:

@@ -45,6 +45,13 @@ def with_file_variables(spec: JobSpec, variables: Mapping[str, str]) -> JobSpec:
     return replace(spec, environment=tuple(sorted({**others, **variables}.items())))
 
 
+def with_named_file(spec: JobSpec, path: str, content: bytes) -> JobSpec:
+    """Return the spec with the checksum of one more file."""
+    caller = caller_process(dict(spec.environment))
+    caller = caller._replace(files={path: checksum_of(content), **caller.files})
+    return with_file_variables(spec, caller.file_variables())
+
+
 def with_project(spec: JobSpec, project: Project, *, keeps_files: bool) -> JobSpec:
     """Return the spec with a reference to its project. Its files must be recorded already."""
     environment = dict(spec.environment)

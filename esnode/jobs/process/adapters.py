@@ -86,6 +86,8 @@ class AttemptStatus:
     """An agent before 0.12.0 started the attempt, so its exit code 0 is a success all the same."""
     abandoned: str = ""
     """Describes the processes that were stopped because the command had exited."""
+    edit_note: str = ""
+    """Names the kept files that changed while the job ran, or says that those are unknown."""
     training: TrainingProgress | None = None
     """The training hook's latest report on this attempt."""
     saves_on_request: bool | None = None

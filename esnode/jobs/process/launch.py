@@ -126,6 +126,8 @@ class SupervisorState:
     """No process remains and no restart is due, but a shutdown may yet change the result."""
     abandoned: str = ""
     """Describes the processes that were stopped because the command had exited."""
+    edit_note: str = ""
+    """Names the kept files that changed while the job ran, or says that those are unknown."""
 
 
 class StateUnreadable(Exception):
@@ -408,6 +410,7 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         has_oom_kill=document.get("has_oom_kill"),
         is_settling=document.get("is_settling") is True,
         abandoned=str(document.get("abandoned", "")),
+        edit_note=str(document.get("edit_note", "")),
     )
 
 

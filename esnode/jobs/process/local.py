@@ -337,6 +337,7 @@ class LocalProcesses:
             is_out_of_memory=state.phase == "ended" and _has_oom_kill(state, paths),
             may_survive_oom_kill=state.has_oom_kill is None,
             abandoned=state.abandoned,
+            edit_note=state.edit_note,
             cpu_seconds=use.cpu_seconds,
             memory_bytes=use.memory_bytes,
             output_bytes=max(state.output_bytes or 0, output_size(folder)),

@@ -33,6 +33,11 @@ def has_lost_file(job: Job) -> bool:
     return bool(_ask_as_user(job, "find_lost"))
 
 
+def would_be_held(job: Job) -> bool:
+    """Whether a start would hold the job now, because it cannot get its submitted files."""
+    return bool(_ask_as_user(job, "try_start"))
+
+
 def renew_project(job: Job) -> Renewal:
     """Store the present files of a job that has a project."""
     assert job.spec is not None
@@ -43,7 +48,7 @@ def renew_project(job: Job) -> Renewal:
         return Renewal(*answer)
     project = project_of(caller_process(environment).project)
     assert project is not None
-    return Renewal(project.marker, False, [], "the program that stores them has failed")
+    return Renewal(project.marker, 0, "", [], "the program that stores them has failed")
 
 
 def why_cannot_mount() -> str:

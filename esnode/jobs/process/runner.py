@@ -606,6 +606,7 @@ def end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> Att
         is_oom_cause=is_oom_cause,
         may_survive_oom_kill=status.may_survive_oom_kill,
         abandoned=status.abandoned,
+        edit_note=status.edit_note,
         training=status.training,
         has_unfinished_training=status.has_unfinished_training,
         exited_monotonic_seconds=status.exited_monotonic_seconds,

@@ -64,3 +64,22 @@ def name_in(folder: str, path: str) -> str:
     """Return a file's path relative to a folder. Links are resolved, except the file itself."""
     parent, name = os.path.split(path)
     return os.path.relpath(os.path.join(os.path.realpath(parent), name), os.path.realpath(folder))
+
+
+def link_target(folder: str, name: str) -> str:
+    """Return the name at which a name ends after its symbolic links; empty if it has none."""
+    real_name = os.path.relpath(os.path.realpath(f"{folder}/{name}"), os.path.realpath(folder))
+    return "" if real_name == name else real_name
+
+
+def link_targets(folder: str, names: Iterable[str]) -> dict[str, str]:
+    """Return `link_target` for many names, with one system call for most of them."""
+    is_linked_folder: dict[str, bool] = {"": False}
+    targets = {}
+    for name in names:
+        parent = name.rpartition("/")[0]
+        if parent not in is_linked_folder:
+            is_linked_folder[parent] = bool(link_target(folder, parent))
+        has_link = is_linked_folder[parent] or os.path.islink(f"{folder}/{name}")
+        targets[name] = link_target(folder, name) if has_link else ""
+    return targets

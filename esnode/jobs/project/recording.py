@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from esnode.base.clock import unix_seconds
-from esnode.jobs.project.files import read_version, version_size_bytes
+from esnode.jobs.project.files import link_targets, read_version, version_size_bytes
 from esnode.jobs.project.pruning import adding_contents
 from esnode.jobs.project.rules import FILES_MAX, PROJECT_BYTES_MAX
 from esnode.jobs.project.selection import Selection
@@ -59,9 +59,12 @@ def _check_limits(folder: str, names: Collection[str]) -> None:
 def _keep_all(store: Store, folder: str, selected: Mapping[str, bool]) -> dict[str, KeptFile]:
     files = {}
     stored = store.digests()
+    targets = link_targets(folder, selected)
     for name, is_tracked in selected.items():
         if version := read_version(f"{folder}/{name}"):
-            files[name] = store.keep(version, is_tracked=is_tracked, stored=stored)
+            files[name] = store.keep(
+                version, is_tracked=is_tracked, link_target=targets[name], stored=stored
+            )
             stored.add(files[name].digest)
     return files
 

@@ -18,7 +18,8 @@ class Renewal(NamedTuple):
 
     marker: str
     """The old marker, if no new one could be written."""
-    has_files: bool
+    files_count: int
+    commit: str
     changed: list[str]
     """Some of the paths whose content differs from the old marker's."""
     problem: str
@@ -39,13 +40,15 @@ def renew(submitted: SubmittedFiles) -> Renewal:
         selection = select_files(project.folder, submitted.scripts if has_files else (), named)
         new = record(project.folder, selection, origin_of(project.marker))
     except OSError as error:
-        return Renewal(project.marker, False, [], str(error.strerror) if has_files else "")
+        return Renewal(project.marker, 0, "", [], str(error.strerror) if has_files else "")
     changed = [
         os.path.normpath(f"{project.folder}/{name}")
         for name in old
         if new.files and (name not in new.files or new.files[name].digest != old[name].digest)
     ]
-    return Renewal(new.marker, bool(new.files), changed[:_CHANGED_MAX], new.problem)
+    return Renewal(
+        new.marker, len(new.files), selection.commit, changed[:_CHANGED_MAX], new.problem
+    )
 
 
 def _old_files(project: Project, job_id: str) -> dict[str, KeptFile]:

@@ -5,10 +5,8 @@ or in one of its shell scripts.
 """
 
 import os
-import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable
 from enum import Enum, auto
-from itertools import dropwhile, takewhile
 
 FILES_MAX = 20_000
 PROJECT_BYTES_MAX = 256 * 1024**2
@@ -18,13 +16,6 @@ _CONFIGURATION = (".yaml", ".yml", ".toml", ".gin", ".ini", ".cfg", ".conf", ".j
 """Not JSON, which is more often data or a result."""
 _ENVIRONMENT_FILES = ("pyproject.toml", "pixi.toml", "uv.toml", "setup.cfg", "setup.py")
 """These must agree with the installed packages, which are not kept."""
-
-_COMMAND_END = re.compile(r"[;&|()\n]")
-_BEFORE_A_PROGRAM = re.compile(r"then|do|else|if|!|\{|\w+=\S*")
-_REDIRECTED_TO = re.compile(r">[ \t]*([^\s;&|()<>]+)")
-_REDIRECTION = re.compile(r"[0-9]?[<>]")
-_GIT_UPDATES = ("pull", "checkout", "switch", "reset", "merge", "rebase", "apply")
-_SED_IN_PLACE = re.compile(r"-[a-zA-Z]*i|--in-place")
 
 
 def is_in_git(folder: str, tracked: Collection[str], named: Iterable[str]) -> bool:
@@ -43,16 +34,37 @@ def kept_in_git(
 ) -> set[str]:
     """Select from the files that git does not ignore.
 
-    Untracked code counts only beside tracked code. Elsewhere it is more often a run's output.
+    Untracked code counts only beside tracked code, and untracked configuration only in a folder
+    that is just for configuration. Elsewhere such a file is more often a run's output.
     """
-    code_folders = {_folder_of(name) for name in tracked if name.endswith(_CODE)}
+    code_folders = folders_with_code(tracked)
+    configuration_folders = {
+        _folder_of(name) for name in tracked if name.endswith(_CONFIGURATION) and may_be_kept(name)
+    } - {"", *code_folders}
     untracked = set(untracked)
     kept = {name for name in tracked if name.endswith(_CODE + _CONFIGURATION)}
     kept |= {
         name for name in untracked if name.endswith(_CODE) and _folder_of(name) in code_folders
     }
+    kept |= {
+        name
+        for name in untracked
+        if name.endswith(_CONFIGURATION) and _folder_of(name) in configuration_folders
+    }
     kept |= {name for name in named if name in tracked or name in untracked}
     return set(filter(may_be_kept, kept))
+
+
+def folders_with_code(tracked: Iterable[str]) -> set[str]:
+    """Return the folders in which git tracks code; "" is the top."""
+    return {_folder_of(name) for name in tracked if name.endswith(_CODE)}
+
+
+def module_files(module: str, tracked: Iterable[str]) -> list[str]:
+    """Return the files that `python -m` may run from an editable installation, as in `src/`."""
+    path = module.replace(".", "/")
+    endings = f"/{path}.py", f"/{path}/__main__.py"
+    return sorted(name for name in tracked if f"/{name}".endswith(endings) and may_be_kept(name))
 
 
 def _folder_of(name: str) -> str:
@@ -63,49 +75,6 @@ def may_be_kept(name: str) -> bool:
     """Hidden files often hold secrets, or a tool's state."""
     is_hidden = name.startswith(".") or "/." in name
     return not is_hidden and name.rpartition("/")[2] not in _ENVIRONMENT_FILES
-
-
-def updates_project(shell_code: str) -> bool:
-    """Whether shell code runs `git pull` or its like, or `sed -i`.
-
-    Such a job keeps only its scripts. A shell would go on after a refused write, with the old file.
-    """
-    for program, *arguments in _simple_commands(shell_code):
-        if program == "git" and _git_command(arguments) in _GIT_UPDATES:
-            return True
-        if program == "sed" and any(map(_SED_IN_PLACE.match, arguments)):
-            return True
-    return False
-
-
-def written_paths(shell_code: str) -> Iterator[str]:
-    """Yield the targets of `>`, `cp`, `mv`, `ln` and `tee`, as the code spells them.
-
-    If one is a kept file, the job keeps only its scripts, for the reason in `updates_project`.
-    """
-    yield from (word.strip("\"'") for word in _REDIRECTED_TO.findall(shell_code))
-    for program, *arguments in _simple_commands(shell_code):
-        before_redirection = takewhile(lambda word: not _REDIRECTION.match(word), arguments)
-        paths = [word for word in before_redirection if not word.startswith("-")]
-        if program == "tee":
-            yield from paths
-        elif program in ("cp", "mv", "ln") and paths:
-            *sources, target = paths
-            yield target
-            yield from (os.path.join(target, os.path.basename(source)) for source in sources)
-
-
-def _simple_commands(shell_code: str) -> Iterator[list[str]]:
-    for command in _COMMAND_END.split(shell_code.replace("\\\n", " ")):
-        if words := list(dropwhile(_BEFORE_A_PROGRAM.fullmatch, command.split())):
-            yield [word.strip("\"'") for word in words]
-
-
-def _git_command(arguments: Sequence[str]) -> str:
-    for before, word in zip(("", *arguments), arguments, strict=False):
-        if before not in ("-C", "-c") and not word.startswith("-"):
-            return word
-    return ""
 
 
 class Action(Enum):

@@ -2,8 +2,9 @@
 
 import errno
 import os
+import re
 import subprocess
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,6 +14,7 @@ from esnode.jobs.project.files import name_in
 _GIT_SECONDS = 60.0
 _OTHER_REPOSITORY = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")
 """A git hook that submits a job has these, and they may be relative to another folder."""
+_FOLDER_AND_COMMIT = re.compile(r"(?s)\A(.*?)\n(?:([0-9a-f]{40,64})\n)?\Z")
 
 
 class Selection(NamedTuple):
@@ -22,50 +24,132 @@ class Selection(NamedTuple):
     """Whether git tracks each file, by its path relative to the job's folder."""
     store_parent: str
     """The folder for the store, relative to the job's folder."""
+    is_in_git: bool = False
+    commit: str = ""
+    """The commit that is checked out; empty outside git, and before the first commit."""
+    module_paths: Mapping[str, str] = {}
+    """The absolute path of a tracked file for each module that has one."""
 
 
-def select_files(folder: str, scripts: Collection[str], named: Collection[str]) -> Selection:
-    """Select for the commands that name these absolute paths. Raises `OSError` if git fails."""
-    real_folder = Path(os.path.realpath(folder))
-    has_repository = any((above / ".git").exists() for above in (real_folder, *real_folder.parents))
-    if has_repository and (selection := _select_in_git(str(real_folder), scripts, named)):
-        return selection
-    named_here = _names_below(folder, named)
-    names = {*named_here, *_modules_beside(real_folder, named_here)}
-    kept = {*filter(rules.may_be_kept, names), *_names_below(folder, scripts)}
-    return Selection(dict.fromkeys(sorted(kept), False), os.curdir)
+def select_files(
+    folder: str, scripts: Collection[str], named: Collection[str], modules: Collection[str] = ()
+) -> Selection:
+    """Select for the commands that name these absolute paths, or run these Python modules.
+
+    Raises `OSError` if git fails.
+    """
+    real_folder = os.path.realpath(folder)
+    selection = None
+    if repository_above(real_folder):
+        selection = _select_in_git(real_folder, scripts, named, modules)
+    if selection is None:
+        named_here = _names_below(folder, named)
+        names = {*named_here, *_modules_beside(real_folder, named_here)}
+        kept = {*filter(rules.may_be_kept, names), *_names_below(folder, scripts)}
+        files = dict.fromkeys(kept, False) | _kept_in_clones(real_folder, named_here)
+        selection = Selection(files, os.curdir)
+    files = {**_through_links(folder, named, selection.files), **selection.files}
+    return selection._replace(files=dict(sorted(files.items())))
+
+
+def repository_above(path: str) -> str:
+    """Return the top of the nearest work tree that contains a real path; empty if there is none."""
+    return next((str(top) for top in (Path(path), *Path(path).parents) if _has_git(top)), "")
+
+
+def _has_git(folder: Path) -> bool:
+    """Git skips a `.git` folder without a HEAD. It reports one that the user cannot enter."""
+    entry = folder / ".git"
+    if entry.is_dir() and os.access(entry, os.X_OK):
+        return os.path.lexists(entry / "HEAD")
+    return entry.exists()
 
 
 def _select_in_git(
-    folder: str, scripts: Collection[str], named: Collection[str]
+    folder: str, scripts: Collection[str], named: Collection[str], modules: Collection[str]
 ) -> Selection | None:
     """Return None if git does not know the project."""
     top = _git(folder, "rev-parse", "--show-toplevel").removesuffix("\n")
-    git_folder = _git(folder, "rev-parse", "--absolute-git-dir").removesuffix("\n")
+    answer = _git(folder, "rev-parse", "--absolute-git-dir", "--revs-only", "HEAD")
+    git_folder, commit = _FOLDER_AND_COMMIT.findall(answer)[0]
     tracked = _git_files(top, "--recurse-submodules")
-    named_here = _names_below(top, named)
+    found = {
+        module: paths[0] for module in modules if (paths := rules.module_files(module, tracked))
+    }
+    named_here = {*_names_below(top, named), *found.values()}
     inside = "" if folder == top else os.path.relpath(folder, top)
     if not rules.is_in_git(inside, tracked, named_here):
         return None
 
-    kept: set[str] = set()
+    kept: dict[str, bool] = {}
     if named_here:
-        others = ("--others", "--exclude-standard")
-        # --directory keeps git out of untracked folders, which may hold millions of data files.
-        untracked = _git_files(top, *others, "--directory")
-        if unknown := named_here - tracked - untracked:
-            untracked |= _git_files(top, *others, "--", *unknown)
-        kept = rules.kept_in_git(tracked, untracked, named_here) | _names_below(top, scripts)
+        names = _kept_in_repository(top, tracked, named_here) | _names_below(top, scripts)
+        kept = {name: name in tracked for name in names}
+        kept |= _kept_in_clones(top, named_here - tracked)
     prefix = os.path.join(inside, "")
     way_up = "../" * prefix.count("/")
     files = {
-        name.removeprefix(prefix) if name.startswith(prefix) else way_up + name: name in tracked
-        for name in sorted(kept)
+        name.removeprefix(prefix) if name.startswith(prefix) else way_up + name: is_tracked
+        for name, is_tracked in kept.items()
     }
     # `git clean`, editors and most uploads leave git's own folder alone. But on another file
     # system, as for a linked work tree, a marker would prove nothing about the job's folder.
     is_beside = os.stat(git_folder).st_dev == os.stat(folder).st_dev
-    return Selection(files, os.path.relpath(git_folder, folder) if is_beside else os.curdir)
+    return Selection(
+        files,
+        os.path.relpath(git_folder, folder) if is_beside else os.curdir,
+        is_in_git=True,
+        commit=commit,
+        module_paths={module: os.path.join(top, name) for module, name in found.items()},
+    )
+
+
+def _kept_in_repository(top: str, tracked: Set[str], named: Set[str]) -> set[str]:
+    others = ("--others", "--exclude-standard")
+    # --directory keeps git out of untracked folders, which may hold millions of data files.
+    untracked = _git_files(top, *others, "--directory")
+    if unknown := named - tracked - untracked:
+        untracked |= _git_files(top, *others, "--", *unknown)
+    # A folder that git does not know yet follows the rule for a folder outside git.
+    code_folders = rules.folders_with_code(tracked)
+    new = [name for name in named & untracked if os.path.dirname(name) not in code_folders]
+    beside = set(_modules_beside(top, new))
+    if unknown := beside - tracked - untracked:
+        untracked |= _git_files(top, *others, "--", *unknown)
+    return rules.kept_in_git(tracked, untracked, named | beside)
+
+
+def _kept_in_clones(top: str, named: Set[str]) -> dict[str, bool]:
+    """Select in each repository below `top` that holds one of these files."""
+    by_clone: dict[str, set[str]] = {}
+    for name in filter(rules.may_be_kept, named):
+        clone = repository_above(os.path.dirname(os.path.join(top, name)))
+        if len(clone) > len(top):
+            by_clone.setdefault(clone, set()).add(os.path.relpath(os.path.join(top, name), clone))
+    kept: dict[str, bool] = {}
+    for clone, names in by_clone.items():
+        prefix = os.path.join(os.path.relpath(clone, top), "")
+        try:
+            tracked_there = _git_files(clone, "--recurse-submodules")
+            kept_there = _kept_in_repository(clone, tracked_there, names)
+        except OSError:  # as for another user's clone, which must not cost the job its own files
+            continue
+        kept |= {prefix + name: name in tracked_there for name in kept_there}
+    return kept
+
+
+def _through_links(
+    folder: str, named: Collection[str], files: Mapping[str, bool]
+) -> dict[str, bool]:
+    """Return the kept files as the command spells them, so that a changed link is noticed."""
+    spellings = {folder, os.path.realpath(folder)}
+    spelled = {os.path.relpath(path, start): path for path in named for start in spellings}
+    return {
+        name: files[real_name]
+        for name, path in spelled.items()
+        if name not in files and not name.startswith("../")
+        if (real_name := name_in(folder, path)) in files
+    }
 
 
 def _names_below(top: str, paths: Collection[str]) -> set[str]:
@@ -73,7 +157,8 @@ def _names_below(top: str, paths: Collection[str]) -> set[str]:
     return {name for name in names if not name.startswith("../")}
 
 
-def _modules_beside(top: Path, named: Collection[str]) -> Iterator[str]:
+def _modules_beside(top_folder: str, named: Iterable[str]) -> Iterator[str]:
+    top = Path(top_folder)
     folders = set()
     for name in named:
         if name.endswith(".py"):

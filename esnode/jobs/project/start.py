@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from esnode.jobs.model.project import Project, project_of
-from esnode.jobs.model.stored_scripts import HELD_FOR_CHANGE, checksum_of, unpack
-from esnode.jobs.project import rules
-from esnode.jobs.project.files import name_in, read_small_file, read_version
+from esnode.jobs.model.stored_scripts import HELD_FOR_CHANGE, HELD_FOR_MISSING, checksum_of, unpack
+from esnode.jobs.project import bytecode, rules
+from esnode.jobs.project.files import link_target, name_in, read_small_file, read_version
 from esnode.jobs.project.pruning import adding_contents
 from esnode.jobs.project.rules import Action
 from esnode.jobs.project.store import KeptFile, Store, digest_of, own_list_name, read_job_list
@@ -50,6 +50,24 @@ class Mounter(Protocol):
     def cover(self, cover: Cover) -> None:
         """Raises `OSError`."""
 
+    def cover_folder(self, path: str) -> None:
+        """Mount an empty, writable folder over a folder. Raises `OSError`."""
+
+
+class _TrialMounter:
+    """Stands for a root agent, and mounts nothing."""
+
+    is_root = True
+
+    def why_unable(self) -> str:
+        return ""
+
+    def cover(self, cover: Cover) -> None:
+        pass
+
+    def cover_folder(self, path: str) -> None:
+        pass
+
 
 class JobHeld(Exception):
     """The job must not start. The message ends with `HELD_FOR_CHANGE`."""
@@ -65,6 +83,9 @@ class StartReport(NamedTuple):
     """For the job's log."""
     changed: list[str]
     """The paths of the files that the job does not get as they were submitted."""
+    mounted: list[str]
+    checksums: dict[str, str]
+    """Of each kept file as the job gets it, by path; see `changed_since`."""
 
 
 class _KeptProject:
@@ -80,12 +101,23 @@ class _KeptProject:
         self.scripts = {names[path] for path in submitted.scripts if path in self.named_paths}
         self.missing: list[str] = []
         self.edited: list[str] = []
+        self.checksums: dict[str, str] = {}
         for name, file in self.files.items():
             content = read_small_file(self.path_of(name))
             if content is None:
                 self.missing.append(name)
-            elif digest_of(content) != file.digest:
+                continue
+            self.checksums[self.path_of(name)] = checksum_of(content)
+            if digest_of(content) != file.digest:
                 self.edited.append(name)
+        self.relinked = list(filter(self._is_relinked, self.edited))
+        """A mount follows links, so the submitted version would cover another file."""
+
+    def _is_relinked(self, name: str) -> bool:
+        submitted = self.files[name].link_target
+        return submitted is not None and (
+            link_target(self.project.folder, name) not in ("", submitted)
+        )
 
     def path_of(self, name: str) -> str:
         """Return the path at which a file is opened."""
@@ -101,29 +133,60 @@ class _KeptProject:
         with adding_contents(self.store):
             for name in taken:
                 if version := read_version(self.path_of(name)):
-                    files[name] = self.store.keep(version, is_tracked=files[name].is_tracked)
+                    files[name] = self.store.keep(
+                        version,
+                        is_tracked=files[name].is_tracked,
+                        link_target=link_target(self.project.folder, name),
+                    )
+            # The job has begun without these, so they must not hold its later starts.
+            for name in self.missing:
+                files[name] = files[name]._replace(is_tracked=False)
             self.store.write_list(self.list_name, files)
 
 
-def restore_files(submitted: SubmittedFiles, mounter: Mounter) -> StartReport:
-    """Have the submitted version of each edited file mounted at its path. Raises `JobHeld`."""
-    report = StartReport([], [])
-    kept = _kept_project(submitted, report)
-    others = [path for path in submitted.files if not kept or path not in kept.named_paths]
-    differing = [path for path in others if _checksum(path) != submitted.files[path]]
-    scripts = [path for path in differing if path in submitted.scripts]
+def restore_files(
+    submitted: SubmittedFiles, mounter: Mounter, cache_prefix: str = ""
+) -> StartReport:
+    """Have the submitted version of each edited file mounted at its path. Raises `JobHeld`.
 
-    action = _action(kept, mounter) if kept else Action.MOUNT
-    for path in scripts:
-        report.notes.append(_restore_script(submitted, path, mounter))
-    report.changed.extend(path for path in differing if path not in scripts)
-    if kept:
-        _restore_project(kept, action, mounter, report)
+    `cache_prefix` is the job's `PYTHONPYCACHEPREFIX`, as an absolute path.
+    """
+    report = StartReport([], [], [], {})
+    kept = _kept_project(submitted, report)
+    taken = _mount_files(submitted, kept, mounter, report)
+    for folder in bytecode.private_cache_folders(report.mounted, cache_prefix):
+        try:
+            mounter.cover_folder(folder)
+        except OSError as error:
+            raise _cannot_mount(report.mounted[0], f"{folder}: {error.strerror}") from None
+    if kept and (taken or not kept.is_settled):
+        try:
+            kept.settle(taken)
+        except OSError as error:  # a full disk must not prevent a start
+            report.notes.append(
+                f"warning: the list of the job's files cannot be stored ({error.strerror}), so a "
+                "later start may get other versions than this one"
+            )
     if report.changed:
         report.notes.append(
             f"warning: the job does not get the submitted version of {some_paths(report.changed)}"
         )
     return report
+
+
+def would_be_held(submitted: SubmittedFiles) -> bool:
+    """Whether a start on a root agent would hold the job now."""
+    report = StartReport([], [], [], {})
+    try:
+        _mount_files(submitted, _kept_project(submitted, report), _TrialMounter(), report)
+    except JobHeld:
+        return True
+    return False
+
+
+def changed_since(checksums: Mapping[str, str]) -> list[str]:
+    """Return the files of a `StartReport` that now have another content, or none."""
+    return [os.path.normpath(path) for path in checksums if _checksum(path) != checksums[path]]
 
 
 def has_lost_file(submitted: SubmittedFiles) -> bool:
@@ -146,7 +209,7 @@ def has_lost_file(submitted: SubmittedFiles) -> bool:
             present = _checksum(path)
             if present is None or (present != submitted.files[path] and not packed):
                 return True
-    return bool(kept and kept.missing)
+    return bool(kept and (kept.missing or kept.relinked))
 
 
 def some_paths(paths: Sequence[str]) -> str:
@@ -176,10 +239,43 @@ def _kept_project(submitted: SubmittedFiles, report: StartReport) -> _KeptProjec
         raise JobHeld(f"the stored files of the project cannot be read: {error.strerror}") from None
 
 
+def _mount_files(
+    submitted: SubmittedFiles, kept: _KeptProject | None, mounter: Mounter, report: StartReport
+) -> list[str]:
+    """Return the names of the edited files that the job takes as they are. Raises `JobHeld`."""
+    others = [path for path in submitted.files if not kept or path not in kept.named_paths]
+    differing = [path for path in others if _checksum(path) != submitted.files[path]]
+    scripts = [path for path in differing if path in submitted.scripts]
+
+    action = _action(kept, mounter) if kept else Action.MOUNT
+    for path in scripts:
+        report.notes.append(_restore_script(submitted, path, mounter))
+    report.mounted.extend(scripts)
+    report.changed.extend(path for path in differing if path not in scripts)
+    report.checksums.update(
+        {path: submitted.files[path] for path in others if path in submitted.scripts}
+    )
+    if kept is None:
+        return []
+    mounted = []
+    if action is Action.MOUNT:
+        mounted = [name for name in kept.edited if name not in kept.relinked]
+    taken = kept.relinked if action is Action.MOUNT else kept.edited
+    report.checksums.update(kept.checksums)
+    _mount_kept_files(kept, mounted, mounter, report)
+    report.changed.extend(kept.shown([*taken, *kept.missing]))
+    return taken
+
+
 def _action(kept: _KeptProject, mounter: Mounter) -> Action:
     """Return `MOUNT` or `TAKE`, or raise `JobHeld`."""
-    if lost := kept.shown(kept.scripts.intersection(kept.missing)):
-        raise JobHeld(f"the script {lost[0]!r} is missing or unreadable")
+    needed = []
+    if kept.project.needs_tracked_files:
+        needed = [name for name in kept.missing if kept.files[name].is_tracked] + kept.relinked
+    if lost := kept.scripts.intersection(kept.missing):
+        if lost.issubset(needed):
+            raise _held_for_missing(kept, needed)
+        raise JobHeld(f"the script {kept.shown(lost)[0]!r} is missing or unreadable")
     action = rules.action_for(
         kept.edited,
         kept.scripts,
@@ -194,39 +290,40 @@ def _action(kept: _KeptProject, mounter: Mounter) -> Action:
             f"the script {script!r} has changed since the submission, and esnode cannot tell "
             f"whether you or a predecessor wrote {some_paths(kept.shown(kept.edited))}"
         )
-    if action is Action.MOUNT and kept.edited and (problem := mounter.why_unable()):
+    if action is Action.MOUNT and (kept.edited or needed) and (problem := mounter.why_unable()):
         action = rules.action_without_mounts(kept.edited, kept.scripts)
         if action is Action.HOLD:
             raise _cannot_mount(script, problem)
+    if action is Action.MOUNT and needed:
+        raise _held_for_missing(kept, needed)
     return action
 
 
-def _restore_project(
-    kept: _KeptProject, action: Action, mounter: Mounter, report: StartReport
+def _held_for_missing(kept: _KeptProject, needed: Sequence[str]) -> JobHeld:
+    problems = []
+    if missing := kept.shown(name for name in needed if name not in kept.relinked):
+        problems.append(f"a submitted file is missing or unreadable: {some_paths(missing)}")
+    if links := kept.shown(kept.relinked):
+        problems.append(f"the link target of {some_paths(links)} has changed since the submission")
+    return JobHeld(f"{'; '.join(problems)}. {HELD_FOR_MISSING}")
+
+
+def _mount_kept_files(
+    kept: _KeptProject, names: Sequence[str], mounter: Mounter, report: StartReport
 ) -> None:
-    mounted, taken = (kept.edited, []) if action is Action.MOUNT else ([], kept.edited)
-    for name in mounted:
-        file = kept.files[name]
+    for name in names:
+        file, path = kept.files[name], kept.path_of(name)
         try:
             content = kept.store.content(file.digest)
             # A write to the mounted version must fail, because it would be lost.
-            mounter.cover(
-                Cover(kept.path_of(name), content, file.modified_nanoseconds, is_read_only=True)
-            )
+            mounter.cover(Cover(path, content, file.modified_nanoseconds, is_read_only=True))
         except OSError as error:
             raise _cannot_mount(kept.shown([name])[0], str(error.strerror)) from None
-    if mounted:
-        paths = some_paths(kept.shown(mounted))
+        report.mounted.append(path)
+        report.checksums[path] = checksum_of(content)
+    if names:
+        paths = some_paths(kept.shown(names))
         report.notes.append(f"the job gets the submitted version, read-only, of {paths}")
-    report.changed.extend(kept.shown([*taken, *kept.missing]))
-    if taken or not kept.is_settled:
-        try:
-            kept.settle(taken)
-        except OSError as error:  # a full disk must not prevent a start
-            report.notes.append(
-                f"warning: the list of the job's files cannot be stored ({error.strerror}), so a "
-                "later start may get other versions than this one"
-            )
 
 
 def _restore_script(submitted: SubmittedFiles, path: str, mounter: Mounter) -> str:

@@ -8,7 +8,8 @@
         pruned          Its time is that of the last pruning.
 
 A list is a JSON object: `format` is 1, and `files` maps each path, relative to the job's folder, to
-the fields of `KeptFile`.
+the first three fields of `KeptFile`. `links` maps each path that leads through a symbolic link to
+its `link_target`. A list of 0.13.0 has no `links`.
 """
 
 import contextlib
@@ -19,7 +20,7 @@ import re
 import stat
 import zlib
 from collections.abc import Collection, Iterator, Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from esnode.jobs.model.project import STORE_PREFIX
 from esnode.jobs.project.files import FileVersion
@@ -39,6 +40,8 @@ class KeptFile(NamedTuple):
     modified_nanoseconds: int
     is_tracked: bool
     """By git."""
+    link_target: str | None = None
+    """As `files.link_target` returns it; None if unknown."""
 
 
 class StoreDamaged(OSError):
@@ -92,13 +95,18 @@ class Store:
         return set(os.listdir(self.contents_folder))
 
     def keep(
-        self, version: FileVersion, *, is_tracked: bool, stored: Collection[str] = ()
+        self,
+        version: FileVersion,
+        *,
+        is_tracked: bool,
+        link_target: str | None = None,
+        stored: Collection[str] = (),
     ) -> KeptFile:
         """Store a file's content, unless it is among the `stored` digests."""
         digest = digest_of(version.content)
         if digest not in stored:
             _write(f"{self.contents_folder}/{digest}", zlib.compress(version.content, 1))
-        return KeptFile(digest, version.modified_nanoseconds, is_tracked)
+        return KeptFile(digest, version.modified_nanoseconds, is_tracked, link_target)
 
     def content(self, digest: str) -> bytes:
         """Return a stored content."""
@@ -114,7 +122,7 @@ class Store:
 
     def write_list(self, name: str, files: Mapping[str, KeptFile]) -> None:
         """Write a marker and its list, durably: without them, an edit would go unnoticed."""
-        content = json.dumps({"format": _FORMAT, "files": files}, separators=(",", ":")).encode()
+        content = json.dumps(_list_document(files), separators=(",", ":")).encode()
         digest = digest_of(content)
         if not os.path.exists(path := f"{self.contents_folder}/{digest}"):
             _write(path, zlib.compress(content, 1), is_durable=True)
@@ -131,7 +139,7 @@ class Store:
         """Return the files of a list."""
         try:
             document = json.loads(self.content(digest))
-            files = {name: KeptFile(*fields) for name, fields in document["files"].items()}
+            files = _files_of(document)
             is_valid = document["format"] == _FORMAT and all(map(_is_valid, files.values()))
         except FileNotFoundError, ValueError, KeyError, TypeError, AttributeError, RecursionError:
             raise StoreDamaged from None
@@ -152,6 +160,24 @@ def read_job_list(marker: str, job_id: str) -> tuple[dict[str, KeptFile], bool]:
         return store.read_list(store.list_digest(own_list_name(marker, job_id))), True
     except FileNotFoundError:
         return store.read_list(store.list_digest(os.path.basename(marker))), False
+
+
+def _list_document(files: Mapping[str, KeptFile]) -> dict[str, object]:
+    # 0.13.0 takes a file with a fourth field for damaged, but ignores another key.
+    document = {"format": _FORMAT, "files": {name: file[:3] for name, file in files.items()}}
+    if files and all(file.link_target is not None for file in files.values()):
+        document["links"] = {
+            name: file.link_target for name, file in files.items() if file.link_target
+        }
+    return document
+
+
+def _files_of(document: dict[str, Any]) -> dict[str, KeptFile]:
+    links = document.get("links")
+    return {
+        name: KeptFile(digest, time, is_tracked, None if links is None else links.get(name, ""))
+        for name, (digest, time, is_tracked) in document["files"].items()
+    }
 
 
 def _is_valid(file: KeptFile) -> bool:

@@ -106,9 +106,11 @@ class JobSupervisor:
         # These two are too large for every supervisor, so only the jobs that need them load them.
         if launch.get("resume"):
             from esnode.jobs.supervisor import resume  # noqa: F401  # for `exec_job`
+        self._edit_watch = None
         if launch.get("files"):
-            from esnode.jobs.supervisor import submitted_files  # likewise
+            from esnode.jobs.supervisor import edit_watch, submitted_files  # likewise
 
+            self._edit_watch = edit_watch.EditWatch(launch)
             if launch["restart"]["policy"] != "never":
                 submitted_files.import_late_modules()
         self.epoch = int(launch["epoch"])
@@ -360,6 +362,8 @@ class JobSupervisor:
 
     def fork(self) -> int:
         """The child's pid; in the child this does not return."""
+        if self._edit_watch:
+            self._edit_watch.begin()
         self.exec_error_fd, error_write_fd = os.pipe2(os.O_CLOEXEC)
         if self._terminal:
             output_fd = os.dup(self._terminal.job_fd)
@@ -370,7 +374,7 @@ class JobSupervisor:
         try:
             pid = os.fork()
             if pid == 0:
-                exec_job(self.launch, self.cgroup, output_fd, error_write_fd)
+                exec_job(self.launch, self.cgroup, output_fd, error_write_fd, self._edit_watch)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             os.close(output_fd)
@@ -502,7 +506,16 @@ class JobSupervisor:
         self._sequence = None
         if self._terminal:
             self._terminal.finish(self.exit_code, self.start_error)
+        self._report_edits()
         self.handle(Event.ALL_EXITED)
+
+    def _report_edits(self) -> None:
+        """Look before the next job may start, whose writes did not reach this job."""
+        if self._edit_watch is None:
+            return
+        if line := self._edit_watch.finish(has_run=not self.start_error):
+            self.output.write(line)
+            self.state["edit_note"] = self._edit_watch.note
 
     def _settle(self) -> None:
         """Wait in case a shutdown has caused the exit. The next job may usually start meanwhile."""

@@ -62,6 +62,15 @@ class PrivateMounts:
         view = self._read_only if is_read_only else self._writable
         _mount(os.path.join(view, name), f"/proc/self/fd/{target}", None, _MS_BIND)
 
+    def cover_folder(self, target: int, *, owner: tuple[int, int]) -> None:
+        """Mount an empty folder over a folder that was opened in this namespace."""
+        self._count += 1
+        path = os.path.join(self._writable, str(self._count))
+        os.mkdir(path, 0o700)
+        if os.geteuid() == 0:
+            os.chown(path, *owner)
+        _mount(path, f"/proc/self/fd/{target}", None, _MS_BIND)
+
     def close(self) -> None:
         """Uncover the scratch folder."""
         _call("umount2", os.fsencode(self._scratch_folder), _MNT_DETACH)
@@ -85,6 +94,11 @@ def why_cannot_mount(scratch_folder: str) -> str:
     if code == errno.ENOSPC:  # how the kernel reports a limit of zero namespaces
         return "the kernel allows no more namespaces"
     return os.strerror(code if code > 0 else errno.EPERM) if code else ""
+
+
+def join_namespace(descriptor: int) -> None:
+    """Enter a namespace that `PrivateMounts` has made in another process. Raises `OSError`."""
+    _call("setns", descriptor, 0)
 
 
 def _enter_namespace() -> None:

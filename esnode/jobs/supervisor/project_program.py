@@ -15,9 +15,9 @@ for _ in "supervisor", "jobs", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
+from esnode.jobs.project import start  # noqa: E402  # needs the path
 from esnode.jobs.project.files import read_small_files  # noqa: E402  # needs the path
 from esnode.jobs.project.renewal import renew  # noqa: E402  # needs the path
-from esnode.jobs.project.start import SubmittedFiles, has_lost_file  # noqa: E402  # needs the path
 from esnode.jobs.supervisor.private_mounts import why_cannot_mount  # noqa: E402  # needs the path
 from esnode.jobs.supervisor.submitted_files import import_late_modules  # noqa: E402  # needs the path
 from esnode.jobs.supervisor.user import take_user  # noqa: E402  # needs the path
@@ -32,9 +32,11 @@ def answer(request: dict[str, Any]) -> object:
     if request["action"] == "read":
         contents = read_small_files(request["paths"])
         return {path: base64.b64encode(content).decode() for path, content in contents.items()}
-    submitted = SubmittedFiles(*request["submitted"])
+    submitted = start.SubmittedFiles(*request["submitted"])
     if request["action"] == "find_lost":
-        return has_lost_file(submitted)
+        return start.has_lost_file(submitted)
+    if request["action"] == "try_start":
+        return start.would_be_held(submitted)
     os.environ.update(request["environment"])  # for git
     return renew(submitted)
 

@@ -32,7 +32,7 @@ def run_session(launch: Launch, cgroup: Cgroup, folder: str, *, has_terminal: bo
     os.chdir(folder)
     launch = launch.copy()
     # These apply only to the job's own command.
-    launch.update({"resume": None, "files": {}, "notes": [], "log_copy": "", "interactive": False})
+    launch.update({"resume": None, "notes": [], "log_copy": "", "interactive": False})
     relay: InteractiveTerminal | Pipes
     if has_terminal:
         launch["interactive"] = {"timeout_seconds": _SILENCE_SECONDS}
@@ -49,7 +49,7 @@ def run_session(launch: Launch, cgroup: Cgroup, folder: str, *, has_terminal: bo
     launch["environment"] = _environment(launch, request.get("TERM"))
     error_reader, error_writer = os.pipe()
     if (pid := os.fork()) == 0:
-        exec_job(launch, cgroup, launch["streams"][1], error_writer)
+        exec_job(launch, cgroup, launch["streams"][1], error_writer, None)
     os.close(error_writer)
     if isinstance(relay, Pipes):
         relay.process_group = pid

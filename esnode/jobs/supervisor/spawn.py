@@ -9,12 +9,15 @@ import fcntl
 import os
 import resource
 import signal
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.processes import Cgroup
 from esnode.jobs.supervisor.scripts import program_path, script_problem
 from esnode.jobs.supervisor.user import take_user
+
+if TYPE_CHECKING:
+    from esnode.jobs.supervisor.edit_watch import EditWatch
 
 EXIT_NOT_STARTED = 127
 OOM_SCORE = "0"
@@ -24,10 +27,12 @@ ERROR_BYTES_MAX = 4000
 """Below PIPE_BUF, so the write is atomic."""
 
 
-def exec_job(launch: Launch, cgroup: Cgroup, output: int, error_fd: int) -> NoReturn:
+def exec_job(
+    launch: Launch, cgroup: Cgroup, output: int, error_fd: int, watch: EditWatch | None
+) -> NoReturn:
     """Exec the job, or write the error to `error_fd` and exit.
 
-    Call with all signals blocked.
+    Call with all signals blocked. Without a `watch`, the command gets the present files.
     """
     step = ""
     try:
@@ -41,12 +46,12 @@ def exec_job(launch: Launch, cgroup: Cgroup, output: int, error_fd: int) -> NoRe
 
             record = _open_record(resume.ADDED_FILE)
         files_notes = b""
-        if launch.get("files"):
-            from esnode.jobs.supervisor import submitted_files  # likewise
+        if watch:
+            from esnode.jobs.supervisor import edit_watch, submitted_files  # likewise
 
             step = ""
             files_notes = submitted_files.restore(
-                launch, _open_record(submitted_files.CHANGED_FILE)
+                launch, _open_record(edit_watch.CHANGED_FILE), watch
             )
         step = f"user {launch['uid']}"
         take_user(launch)

@@ -65,6 +65,7 @@ class StateDocument(TypedDict):
     written_monotonic_seconds: NotRequired[float]
     is_time_up: NotRequired[bool]
     is_settling: NotRequired[bool]
+    edit_note: NotRequired[str]
 
 
 def allocate_exit_file() -> None:

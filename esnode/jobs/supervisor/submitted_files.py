@@ -10,23 +10,23 @@ child starts over inside the namespace.
 """
 
 import contextlib
+import errno
 import json
 import os
 import socket
 import stat
 import struct
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX
+from esnode.jobs.project.bytecode import may_cover
 from esnode.jobs.project.rules import FILES_MAX
 from esnode.jobs.project.start import Cover, JobHeld, SubmittedFiles, restore_files
+from esnode.jobs.supervisor.edit_watch import CHANGED_MAX, EditWatch
 from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.private_mounts import PrivateMounts, why_cannot_mount
 from esnode.jobs.supervisor.user import take_user
 
-CHANGED_FILE = "changed-files.json"
-"""In the job's directory: the paths that differed at the last start."""
-_CHANGED_MAX = 32
 _SCRATCH_FOLDER = "work"
 """In the job's directory. It only serves as a mount point for a moment."""
 _USER_NAMESPACE_NOTE = (
@@ -38,18 +38,24 @@ _USER_NAMESPACE_NOTE = (
 _HEADER = struct.Struct("=cIH?q?")
 """Kind, size of the text; for a cover also: mode, whether it has a time, the time, is read-only."""
 _ANSWER = struct.Struct("=i")
-_COVER, _NEEDS_MOUNTS, _DONE, _FAILED = b"c", b"m", b"d", b"f"
-_COVERS_MAX = 2 * FILES_MAX
+_COVER, _COVER_FOLDER, _NEEDS_MOUNTS, _DONE, _FAILED = b"c", b"e", b"m", b"d", b"f"
+_COVERS_MAX = 4 * FILES_MAX
+
+
+class _Records(NamedTuple):
+    """The files to which the child writes its `StartReport`; None for one that cannot be made."""
+
+    changed: int | None
+    checksums: int | None
 
 
 def import_late_modules() -> None:
     """Import what the user's process needs later. That user may be unable to read this Python."""
-    import array  # noqa: F401  # for passing descriptors
     import fcntl  # noqa: F401  # for `Store.locked`
     import hashlib  # noqa: F401  # for `digest_of`
 
 
-def restore(launch: Launch, record: int | None) -> bytes:
+def restore(launch: Launch, record: int | None, watch: EditWatch) -> bytes:
     """Show this process and its descendants the submitted version of each edited file.
 
     A file keeps its path, so `__file__`, `$0`, imports and spawned workers behave as in the user's
@@ -59,28 +65,31 @@ def restore(launch: Launch, record: int | None) -> bytes:
         OSError: the job must not start.
     """
     import_late_modules()
-    kind, text = _ask_user(launch, record, None, None)
+    records = _Records(record, watch.new_record())
+    mounts = None
+    kind, text = _ask_user(launch, records, None, None)
     if kind == _NEEDS_MOUNTS and (problem := why_cannot_mount(_SCRATCH_FOLDER)):
-        kind, text = _ask_user(launch, record, None, problem)
+        kind, text = _ask_user(launch, records, None, problem)
     elif kind == _NEEDS_MOUNTS:
         mounts = PrivateMounts(_SCRATCH_FOLDER)
-        kind, text = _ask_user(launch, record, mounts, "")
+        kind, text = _ask_user(launch, records, mounts, "")
         mounts.close()
         if kind == _DONE and os.geteuid() != 0:
             text += _USER_NAMESPACE_NOTE
     if kind != _DONE:
         raise OSError(0, text.decode(errors="replace"))
+    watch.hand_over(records.checksums, has_mounts=mounts is not None)
     return text
 
 
 def _ask_user(
-    launch: Launch, record: int | None, mounts: PrivateMounts | None, problem: str | None
+    launch: Launch, records: _Records, mounts: PrivateMounts | None, problem: str | None
 ) -> tuple[bytes, bytes]:
     """Serve a child's covers, and return the kind and the text of its last message."""
     own_end, childs_end = socket.socketpair()
     if (pid := os.fork()) == 0:
         own_end.close()
-        _run_child(launch, record, _RemoteMounter(childs_end, problem))
+        _run_child(launch, records, _RemoteMounter(childs_end, problem))
     childs_end.close()
     try:
         with own_end:
@@ -99,20 +108,23 @@ def _serve(
         kind, size, mode, has_time, nanoseconds, is_read_only = _HEADER.unpack(header)
         if size > FILE_BYTES_MAX or len(text := _receive(channel, size)) < size:
             break
-        if kind != _COVER:
+        if kind not in (_COVER, _COVER_FOLDER):
             return kind, text
         if mounts is None or not targets:
             break
         code = 0
         try:
-            mounts.cover(
-                targets[0],
-                text,
-                owner=owner,
-                mode=mode,
-                modified_nanoseconds=nanoseconds if has_time else None,
-                is_read_only=is_read_only,
-            )
+            if kind == _COVER_FOLDER:
+                mounts.cover_folder(targets[0], owner=owner)
+            else:
+                mounts.cover(
+                    targets[0],
+                    text,
+                    owner=owner,
+                    mode=mode,
+                    modified_nanoseconds=nanoseconds if has_time else None,
+                    is_read_only=is_read_only,
+                )
         except OSError as error:
             code = error.errno or -1
         os.close(targets[0])
@@ -155,6 +167,22 @@ class _RemoteMounter:
         finally:
             os.close(target)
         self._channel.sendall(cover.content)
+        self._await_answer()
+
+    def cover_folder(self, path: str) -> None:
+        """Raises `OSError`."""
+        target = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            # The path may have been replaced since it was chosen.
+            if not may_cover(path, os.fstat(target)):
+                raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+            header = _HEADER.pack(_COVER_FOLDER, 0, 0, False, 0, False)
+            socket.send_fds(self._channel, [header], [target])
+        finally:
+            os.close(target)
+        self._await_answer()
+
+    def _await_answer(self) -> None:
         (code,) = _ANSWER.unpack(_receive(self._channel, _ANSWER.size))
         if code:
             raise OSError(code, os.strerror(code))
@@ -166,16 +194,15 @@ class _RemoteMounter:
         os._exit(0)
 
 
-def _run_child(launch: Launch, record: int | None, mounter: _RemoteMounter) -> NoReturn:
+def _run_child(launch: Launch, records: _Records, mounter: _RemoteMounter) -> NoReturn:
     try:
         take_user(launch)
         submitted = SubmittedFiles(
             launch["job"], launch["files"], launch["scripts"], launch["project"]
         )
-        report = restore_files(submitted, mounter)
-        if record is not None:
-            with contextlib.suppress(OSError):
-                os.write(record, json.dumps(report.changed[:_CHANGED_MAX]).encode())
+        report = restore_files(submitted, mounter, _cache_prefix(launch))
+        _write_record(records.changed, report.changed[:CHANGED_MAX])
+        _write_record(records.checksums, report.checksums)
         mounter.finish(_DONE, "".join(f"esnode: {note}\n" for note in report.notes))
     except JobHeld as held:
         mounter.finish(_FAILED, str(held))
@@ -183,3 +210,14 @@ def _run_child(launch: Launch, record: int | None, mounter: _RemoteMounter) -> N
         mounter.finish(_FAILED, f"user {launch['uid']}: {error.strerror}")
     finally:
         os._exit(1)  # the child must never return to its parent's code
+
+
+def _cache_prefix(launch: Launch) -> str:
+    prefix = launch["environment"].get("PYTHONPYCACHEPREFIX", "")
+    return prefix and os.path.join(launch["workdir"], prefix)
+
+
+def _write_record(record: int | None, content: object) -> None:
+    if record is not None:
+        with contextlib.suppress(OSError):
+            os.write(record, json.dumps(content).encode())

@@ -172,11 +172,15 @@ class JobDocument(JobSummary):
     directory: NotRequired[JobDirectory | None]
     """Null except in answer to `GET`, and if the node's disk does not answer."""
     changed_files: NotRequired[list[str] | None]
-    """Up to 32 files that the job's last start did not get as they were submitted.
+    """Up to 32 files that the last attempt did not get as submitted, or that changed while it ran.
 
     In answer to a resume: the changed files that the job takes. Otherwise null except in answer to
-    `GET`, and if this node has compared none.
+    `GET`, and if this node has compared none, or could not compare them at the attempt's end.
     """
+    submitted_commit: NotRequired[str | None]
+    """The git commit that was checked out when the job's files were stored; null if unknown."""
+    is_agent_root: NotRequired[bool | None]
+    """If not, a job starts with the present files. Null except in answer to a submission."""
     files_warning: NotRequired[str | None]
     """Why the job cannot keep its files; null except in answer to a submission or a resume."""
     more_ids: NotRequired[list[str] | None]

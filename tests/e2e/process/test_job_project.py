@@ -3,13 +3,14 @@
 import json
 import os
 import shutil
+import subprocess
 import sys
 from contextlib import ExitStack
 
 import pytest
 
 from tests.support.builders.projects import commit_all, write_files
-from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
+from tests.support.harness.agent.agents import eventually, needs_root, run_esnode, wait_until
 from tests.support.harness.jobs.migration_racks import MovingRack
 from tests.support.harness.jobs.submitting_user import HERE, THERE, User
 
@@ -83,8 +84,132 @@ def test_a_job_whose_files_are_unchanged_gets_no_namespace(user, tmp_path):
 
     job, _ = user.submit("--", sys.executable, "outer.py")
 
-    assert user.final_log(job) == os.readlink("/proc/self/ns/mnt") + "\n"
+    namespace, warning = user.final_log(job).splitlines()
+    assert namespace == os.readlink("/proc/self/ns/mnt")
+    assert f"'{tmp_path}/config.yaml' changed while the job ran" in warning
     assert (tmp_path / "config.yaml").read_text() == "oldwritten\n"
+
+
+def shown(user, job):
+    return json.loads(user.job("show", "--json", job).stdout)
+
+
+def git(folder, *words):
+    return subprocess.check_output(["git", *words], cwd=folder, text=True).strip()
+
+
+@needs_root
+def test_a_sweep_is_held_without_a_tracked_file_and_then_runs_as_submitted(user, busy, tmp_path):
+    jobs = []
+    for value in "ab":
+        write_files(tmp_path, {"config.yaml": value})
+        jobs.append(user.submit("--gpus=1", *TRAIN)[0])
+    (tmp_path / "model").mkdir()
+    git(tmp_path, "mv", "model.py", "model/__init__.py")
+    (tmp_path / "go").touch()
+    for job in jobs:
+        user.wait_for(job, "stopped")
+        assert f"missing or unreadable: '{tmp_path}/model.py'" in shown(user, job)["reason"]
+    git(tmp_path, "reset", "--hard")
+
+    assert not user.job("resume", "--restart", *jobs).stderr
+    assert [last_line(user, job) for job in jobs] == ["1 a old", "1 b old"]
+
+
+@needs_root
+def test_a_held_job_takes_and_names_the_present_files_if_the_file_is_not_back(user, busy, tmp_path):
+    job, _ = user.submit("--gpus=1", *TRAIN)
+    (tmp_path / "model.py").unlink()
+    write_files(tmp_path, {"model/__init__.py": "SIZE = 2", "config.yaml": "new", "go": ""})
+    commit_all(tmp_path)
+    user.wait_for(job, "stopped")
+    assert shown(user, job)["submitted_commit"] == git(tmp_path, "rev-parse", "HEAD~")
+
+    done = user.job("resume", job)
+
+    assert f"present version of {tmp_path}/config.yaml, {tmp_path}/model.py" in done.stderr
+    assert last_line(user, job) == "2 new old"
+    assert git(tmp_path, "rev-parse", "HEAD") in user.job("show", job).stdout
+
+
+def test_neither_an_untracked_file_nor_a_predecessors_deletion_holds_a_job(user, busy, tmp_path):
+    write_files(tmp_path, {"scratch.py": ""})
+    plain, _ = user.submit("--gpus=1", *TRAIN)
+    (tmp_path / "scratch.py").unlink()
+    (tmp_path / "go").touch()
+    assert last_line(user, plain) == "1 old old"
+
+    write_files(tmp_path, {"run.sh": "test -e began || { touch began; sleep 600; }; echo again"})
+    first, _ = user.submit("--", "sh", "-c", "until [ -e now ]; do sleep 0.2; done; rm model.py")
+    job, _ = user.submit(f"--after={first}", "--time=3s", "--preemptible", "--", "sh", "run.sh")
+    (tmp_path / "now").touch()
+    user.wait_for(job, "stopped")
+    user.job("resume", job)
+    assert last_line(user, job) == "again"
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("link", "targets", "read"),
+    [
+        ("now.yaml", ("a/x.yaml", "b/x.yaml"), "now.yaml"),
+        ("now", ("a", "b"), "now/x.yaml"),
+    ],
+)
+def test_a_link_that_points_elsewhere_holds_the_job(user, busy, tmp_path, link, targets, read):
+    write_files(tmp_path, {"a/x.yaml": "a", "b/x.yaml": "b", "run.sh": 'cat "$@"; echo'})
+    (tmp_path / link).symlink_to(targets[0])
+    commit_all(tmp_path)
+    job, _ = user.submit("--gpus=1", "--", "sh", "run.sh", read, "b/x.yaml")
+    subprocess.run(["ln", "-sfn", targets[1], link], cwd=tmp_path, check=True)
+    (tmp_path / "go").touch()
+
+    user.wait_for(job, "stopped")
+
+    assert f"the link target of '{tmp_path}/{read}' has changed" in shown(user, job)["reason"]
+    subprocess.run(["ln", "-sfn", targets[0], link], cwd=tmp_path, check=True)
+    write_files(tmp_path, {"a/x.yaml": "edited"})
+    user.job("resume", job)
+    assert last_line(user, job) == "ab"
+
+
+@needs_root
+@pytest.mark.parametrize("has_prefix", [False, True])
+def test_versions_of_one_size_and_second_do_not_share_bytecode(user, busy, tmp_path, has_prefix):
+    user.variables["PYTHONDONTWRITEBYTECODE"] = ""
+    options = ["--env=PYTHONPYCACHEPREFIX=cache"] if has_prefix else []
+    jobs = []
+    for size in "1", "2", "3":
+        write_files(tmp_path, {"model.py": f"SIZE = {size}"})
+        os.utime(tmp_path / "model.py", (1e9, 1e9))  # as on a file server whose clock is off
+        jobs.append(user.submit("--gpus=2", *options, *TRAIN)[0])
+    (tmp_path / "go").touch()
+
+    assert [last_line(user, job)[0] for job in jobs] == ["1", "2", "3"]
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("edit", "is_seen"), [("sed -i s/new/newest/ config.yaml", True), ("echo >config.yaml", False)]
+)
+def test_an_edit_is_named_only_if_it_reaches_the_running_job(
+    rack, user, busy, tmp_path, edit, is_seen
+):
+    code = "touch began; until [ -e now ]; do sleep 0.2; done; cat config.yaml; echo"
+    write_files(tmp_path, {"run.sh": code})
+    job, _ = user.submit("--gpus=1", "--", "sh", "run.sh")
+    write_files(tmp_path, {"config.yaml": "new", "go": ""})
+    wait_until((tmp_path / "began").exists, seconds=60, why="the start")
+    subprocess.run(f"{edit}; touch now", shell=True, cwd=tmp_path, check=True)
+
+    log, document = user.final_log(job), shown(user, job)
+
+    assert log.splitlines()[1] == ("newest" if is_seen else "old")
+    assert ("config.yaml' changed while the job ran" in log) is is_seen
+    assert ("; 'config.yaml' changed while the job ran" in document["reason"]) is is_seen
+    assert document["changed_files"] == [str(tmp_path / "config.yaml")] * is_seen
+    listed = rack.job(HERE, job)["reason"]  # other users can read this
+    assert listed.endswith("code 0; submitted files changed while the job ran") is is_seen
 
 
 def test_a_write_to_a_mounted_file_fails_instead_of_being_lost(user, busy, tmp_path):
@@ -220,3 +345,27 @@ def test_a_running_job_does_not_move_if_it_would_then_lack_a_file(rack, user, tm
     eventually(is_refused)
     (tmp_path / "net.py").rename(tmp_path / "model.py")
     eventually(lambda: user.job("migrate", job, "--to", target))
+
+
+@needs_root
+@pytest.mark.slow
+def test_a_drain_waits_for_a_job_that_could_not_start_again(rack, user, tmp_path):
+    write_files(tmp_path, {"run.sh": f"echo started; {user.wait_for_go}"})
+    job, _ = user.submit("--gpus=1", "--preemptible", "--", "sh", "run.sh", node=f"{HERE},{THERE}")
+    wait_until(lambda: "started" in user.job("logs", job).stdout, seconds=60, why="the start")
+    source, target = sorted(rack.names, key=lambda n: rack.job(n, job).get("state") != "running")
+    (tmp_path / "model.py").rename(tmp_path / "net.py")
+    reason = "could not start again, because one of its submitted files was deleted"
+
+    def drain_names_the_reason(*options):
+        output = rack.run("cluster", "drain", source, *options, code=1, with_stderr=True)
+        assert reason in " ".join(output.split())
+
+    drain_names_the_reason("--dry-run")
+    try:
+        eventually(lambda: drain_names_the_reason("--wait=3s"), seconds=30)
+        assert rack.job(source, job)["state"] == "running"
+        (tmp_path / "net.py").rename(tmp_path / "model.py")
+        user.wait_for(job, "running", target)
+    finally:
+        rack.run("cluster", "undrain", source)

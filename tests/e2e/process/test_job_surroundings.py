@@ -58,8 +58,9 @@ def test_a_restart_runs_the_submitted_script_and_reads_what_the_job_wrote(jobs, 
     job = jobs.bash(str(script), environment=submitted_script(script, text), restart=restart)
 
     assert jobs.wait_for_end(job).exit_code == 0
-    first, note, second = jobs.output(job).splitlines()
+    first, warning, note, second = jobs.output(job).splitlines()
     assert (first, second) == ("1", "2")
+    assert f"'{script}' changed while the job ran" in warning
     assert note.endswith("the job runs the submitted version")
 
 

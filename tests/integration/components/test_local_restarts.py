@@ -14,6 +14,7 @@ import trio
 from cluster.migration.causes import Cause
 from cluster.migration.policy import MigrationCause, NodeConditions
 from esnode.control.guardrails.types import Mode
+from esnode.jobs.cluster.evacuation import evacuation
 from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move
 from esnode.jobs.cluster.evacuation.evacuation import Evacuator
 from esnode.jobs.cluster.evacuation.local_restarts import LocalRestarts
@@ -123,6 +124,28 @@ async def test_held_job_keeps_running_with_a_reason(bench, mock_clock, spec, gua
         assert reason in evacuator.why_held(job)
         assert job in bench.jobs.running()
         assert len(bench.jobs.starts) == 1
+
+
+async def test_job_that_could_not_start_again_leaves_a_drained_gpu_only_once_it_is_hot(
+    bench, mock_clock, monkeypatch
+):
+    async def lacks_a_file(job):
+        return "a submitted file was deleted"
+
+    monkeypatch.setattr(evacuation, "why_drain_waits", lacks_a_file)  # it starts a real process
+    hot = {}
+    async with evacuating(bench, hot) as evacuator:
+        job = await bench.submit(TRAINING)
+        gpu = bench.gpus[bench.on(job)]
+        evacuator.condition = lambda: NodeConditions(hot=hot, drained_gpus={gpu: "repair"})
+        await bench.run(30)
+        assert "a submitted file was deleted" in evacuator.why_held(job)
+        assert len(bench.jobs.starts) == 1
+
+        hot[gpu] = "too hot"
+        await bench.run(30)
+
+        assert len(bench.jobs.starts) == 2
 
 
 async def test_power_shortage_gives_no_reason_without_another_node(bench, mock_clock):

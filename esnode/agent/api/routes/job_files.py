@@ -19,9 +19,9 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.process import launch, output
 from esnode.jobs.process.adapters import AdapterFailed
 from esnode.jobs.process.start_records import read_start_record
+from esnode.jobs.supervisor.edit_watch import CHANGED_FILE
 from esnode.jobs.supervisor.interactive import END_FILE
 from esnode.jobs.supervisor.output_record import RECORD_FILE
-from esnode.jobs.supervisor.submitted_files import CHANGED_FILE
 from esnode.model.documents.jobs import JobDirectory
 from esnode.model.job_states import PAST_PHASES
 
@@ -86,7 +86,7 @@ class JobFiles:
         return None
 
     async def changed(self, job: Job) -> list[str] | None:
-        """Return the files that the job's last start on this node found changed."""
+        """Return the files that differed at the job's last start here, or changed after it."""
         if job.spec is None or not caller_process(dict(job.spec.environment)).files:
             return None
         record = self._workloads.folder_of(job.id) / CHANGED_FILE

@@ -150,6 +150,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         document["more_ids"] = [other.id for other in more]
         document["conflicts"] = []
         document["files_warning"] = files_warning
+        document["is_agent_root"] = os.geteuid() == 0
         return document
 
     @app.serve(JOB)

@@ -84,7 +84,12 @@ def _read_scripts(command: Sequence[str]) -> dict[str, str]:
         if path in texts or not _SCRIPT_NAME.search(path) or not os.path.isfile(path):
             continue
         with contextlib.suppress(OSError), open(path, errors="replace") as file:
-            texts[path] = file.read(_SCRIPT_CHARACTERS_MAX)
+            text = file.read(_SCRIPT_CHARACTERS_MAX)
+            if path.lower().endswith("makefile"):
+                from esnode.cli.jobs.submit.makefiles import used_part  # few commands need it
+
+                text = used_part(text, "\n".join((" ".join(command), *texts.values())))
+            texts[path] = text
             if not path.endswith(".py"):
                 names = dict.fromkeys(_INNER_SCRIPT.findall(without_comments(texts[path])))
                 folders = (os.curdir, os.path.dirname(path))

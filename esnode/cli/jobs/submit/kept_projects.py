@@ -4,22 +4,25 @@ import contextlib
 import os
 import re
 import socket
+import sys
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from esnode.cli.jobs.submit.caller_directory import local_references
+from esnode.cli.jobs.submit.run_scripts import INLINE_CODE
 from esnode.client import AgentEndpoint
 from esnode.jobs.model.caller import caller_process
+from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.predecessors import predecessors_of
 from esnode.jobs.model.project import Project
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.stored_scripts import checksum_of
-from esnode.jobs.model.submitted_files import with_project
+from esnode.jobs.model.submitted_files import with_named_file, with_project
 from esnode.jobs.process.runnable import FETCHING_PROGRAMS
-from esnode.jobs.project import rules
-from esnode.jobs.project.files import name_in
+from esnode.jobs.project import shell_writes
+from esnode.jobs.project.files import name_in, read_small_file
 from esnode.jobs.project.recording import Recording, record
-from esnode.jobs.project.selection import Selection, select_files
+from esnode.jobs.project.selection import Selection, repository_above, select_files
 
 _NO_FILES = Selection({}, os.curdir)
 _WORD = re.compile(r"[^\s;&|()]+")
@@ -32,6 +35,8 @@ class CommandFiles(NamedTuple):
     named: Sequence[str] = ()
     """The scripts, and the other code and configuration that the command names."""
     shell_code: str = ""
+    modules: Sequence[str] = ()
+    """As `python_modules` returns them, for a command without a script."""
 
 
 class Draft(NamedTuple):
@@ -49,7 +54,11 @@ def with_kept_projects(
     specs = [draft.spec for draft in drafts]
     by_folder: dict[str, dict[int, CommandFiles]] = {}
     for index, (spec, files) in enumerate(drafts):
-        if files is not None and (folder := _project_folder(spec, files)):
+        if files is None:
+            continue
+        if _is_model_server(spec):  # it may run in any folder, unless it names a file there
+            files = files._replace(modules=())
+        if folder := _project_folder(spec, files):
             by_folder.setdefault(folder, {})[index] = files
     notes = []
     for folder, jobs in by_folder.items():
@@ -69,8 +78,17 @@ def _project_folder(spec: JobSpec, files: CommandFiles) -> str:
     """Return the folder whose files the job may need; empty if it needs none."""
     if spec.workdir is None:
         return os.path.dirname(files.scripts[0]) if files.scripts else ""
-    is_used = files.named or _names_own_folder(spec, files)
+    is_used = files.named or files.modules or _is_session(spec) or _names_own_folder(spec, files)
     return spec.workdir if is_used and os.path.isdir(spec.workdir) else ""
+
+
+def _is_model_server(spec: JobSpec) -> bool:
+    return spec.adapter == "engine"
+
+
+def _is_session(spec: JobSpec) -> bool:
+    """Whether the user may run any file of the job's directory by hand."""
+    return spec.is_interactive and not container_command(spec.command)
 
 
 def _names_own_folder(spec: JobSpec, files: CommandFiles) -> bool:
@@ -101,21 +119,25 @@ class _StoredProject:
         self._problem = ""
         scripts: set[str] = set()
         named: set[str] = set()
+        modules: set[str] = set()
         for files in jobs:
             scripts.update(files.scripts)
             named.update(files.named)
+            modules.update(files.modules)
         try:
-            self._selection = select_files(folder, scripts, named)
+            self._selection = select_files(folder, scripts, named, modules)
         except OSError as error:
             self._selection, self._problem = _NO_FILES, str(error.strerror)
 
     def add_to(self, spec: JobSpec, files: CommandFiles) -> tuple[JobSpec, str]:
         """Return the spec with its marker, and a note if the job keeps less than it should."""
+        spec, files = self._with_modules(spec, files)
         keeps_files = bool(caller_process(dict(spec.environment)).files and self._selection.files)
         reason = "the command names no file of its project"
         if self._changes_project(spec, files):
             keeps_files, reason = False, "the command changes the project"
-        is_own = keeps_files or _names_own_folder(spec, files)
+        is_own = keeps_files or self._may_use_repository(spec, files)
+        is_own = is_own or _names_own_folder(spec, files)
         needs_marker = is_own and spec.workdir is not None and not spec.nodes
 
         recording = self._record(keeps_files) if keeps_files or needs_marker else None
@@ -134,8 +156,32 @@ class _StoredProject:
             needs_marker=needs_marker,
             has_predecessors=bool(predecessors_of(spec)),
             files_checksum="",
+            # A held model server would stay down until its user notices.
+            needs_tracked_files=not _is_model_server(spec),
+            commit=self._selection.commit,
+            files_count=len(recording.files) if keeps_files else 0,
         )
         return with_project(spec, project, keeps_files=keeps_files), note
+
+    def _with_modules(self, spec: JobSpec, files: CommandFiles) -> tuple[JobSpec, CommandFiles]:
+        """Let the tracked file of each module count as one that the command names."""
+        for path in filter(None, map(self._selection.module_paths.get, files.modules)):
+            if (content := read_small_file(path)) is not None:
+                spec = with_named_file(spec, path, content)
+                files = files._replace(named=[*files.named, path])
+        return spec, files
+
+    def _may_use_repository(self, spec: JobSpec, files: CommandFiles) -> bool:
+        """Whether the job may run code of its repository that the command does not name."""
+        return self._selection.is_in_git and (
+            _is_session(spec)
+            or any(
+                module == INLINE_CODE
+                or module in self._selection.module_paths
+                or module.partition(".")[0] in sys.stdlib_module_names
+                for module in files.modules
+            )
+        )
 
     def _record(self, has_files: bool) -> Recording | None:
         if has_files not in self._recordings:
@@ -150,16 +196,38 @@ class _StoredProject:
         return self._recordings[has_files]
 
     def _changes_project(self, spec: JobSpec, files: CommandFiles) -> bool:
+        code = files.shell_code
         # `run_scripts` leaves out the scripts that follow such a program.
-        words = _WORD.findall(" ".join(spec.command))
-        if not files.scripts and any(word in FETCHING_PROGRAMS for word in words):
+        words = [] if files.scripts else _WORD.findall(" ".join(spec.command))
+        if any(word in FETCHING_PROGRAMS and word != "git" for word in words):
             return True
-        written = (
-            os.path.join(self._folder, path) for path in rules.written_paths(files.shell_code)
-        )
-        return rules.updates_project(files.shell_code) or any(
+        repositories = {
+            shell_writes.git_folder(words[index + 1 :], has_cd="cd" in words)
+            for index, word in enumerate(words)
+            if word == "git"
+        }
+        repositories.update(shell_writes.updated_repositories(code))
+        edited = set(shell_writes.edited_in_place(code))
+        if shell_writes.ANYWHERE in repositories | edited:
+            return True
+        changed = [repository_above(path) or path for path in map(self._real_path, repositories)]
+        changed += map(self._real_path, edited)
+        written = {os.path.join(self._folder, path) for path in shell_writes.written_paths(code)}
+        return any(map(self._has_kept_file_at, changed)) or any(
             os.path.isfile(path) and name_in(self._folder, path) in self._selection.files
-            for path in set(written)
+            for path in (*written, *(os.path.join(self._folder, path) for path in edited))
+        )
+
+    def _real_path(self, word: str) -> str:
+        return os.path.realpath(os.path.join(self._folder, os.path.expanduser(word)))
+
+    def _has_kept_file_at(self, real_path: str) -> bool:
+        """Whether a path is a kept file, or a folder above one."""
+        folder = os.path.realpath(self._folder)
+        prefix = os.path.join(real_path, "")
+        return any(
+            f"{os.path.normpath(os.path.join(folder, name))}/".startswith(prefix)
+            for name in self._selection.files
         )
 
 

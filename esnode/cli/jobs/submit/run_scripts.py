@@ -8,11 +8,17 @@ import os
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from itertools import groupby, pairwise
+from itertools import dropwhile, groupby, pairwise
 
 from esnode.cli.jobs.submit.caller_directory import INTERPRETER, shell_scripts
 from esnode.jobs.process.runnable import FETCHING_PROGRAMS, SCRIPT_SUFFIXES
+from esnode.jobs.project.selection import repository_above
+from esnode.jobs.project.shell_writes import git_folder
 
+INLINE_CODE = "-c"
+"""Stands for the code of `python -c`, which has no module name."""
+_MODULE_OPTION = re.compile(r"-[uBO]*m|--module")
+_MODULE = re.compile(r"[\w.]+")
 _OTHER_RUNNERS = ("uv", "perl", "node", "ruby")
 """Not `source`: a sourced file often holds secrets, or belongs to installed software."""
 _PREFIXES = re.compile(r"\w+=.*|env|exec|time|nohup|nice|then|do|else|\{")
@@ -25,16 +31,46 @@ def run_scripts(command: Sequence[str]) -> list[str]:
     folder = os.curdir
     scripts: list[str] = []
     mentioned: set[str] = set()
+    fetched: list[str] = []
     for words in _simple_commands(command):
+        if words[0] == "git" and (other := git_folder(words[1:])):
+            real_folder = os.path.realpath(os.path.join(folder, os.path.expanduser(other)))
+            fetched.append(os.path.join(repository_above(real_folder) or real_folder, ""))
+            continue
         if words[0] in FETCHING_PROGRAMS:
             break  # the job may replace its later scripts
         if words[0] in ("cd", "pushd"):
             folder = os.path.join(folder, os.path.expanduser(words[-1]))
             continue
-        if (script := _script_of(words, folder)) and script not in mentioned:
+        script = _script_of(words, folder)
+        if script and os.path.realpath(script).startswith(tuple(fetched)):
+            break
+        if script and script not in mentioned:
             scripts.append(script)
         mentioned |= {_path(folder, word.rpartition("=")[2]) for word in words}
     return scripts
+
+
+def python_modules(command: Sequence[str]) -> list[str]:
+    """Return the modules that the command runs with `-m`, and `INLINE_CODE` for `python -c`."""
+    modules = []
+    for words in _simple_commands(command):
+        arguments = list(dropwhile(lambda word: not _is_runner(word), words))
+        for before, word in pairwise(arguments):
+            if before.endswith(SCRIPT_SUFFIXES):
+                break  # the other options are the script's
+            if before == "-c" and any(map(_is_python, arguments[: arguments.index("-c")])):
+                modules.append(INLINE_CODE)
+                break
+            if _MODULE_OPTION.fullmatch(before) and _MODULE.fullmatch(word):
+                modules.append(word)
+                if not word.startswith(_LAUNCHER_MODULES):
+                    break
+    return modules
+
+
+def _is_python(word: str) -> bool:
+    return os.path.basename(word).startswith("python")
 
 
 def _simple_commands(command: Sequence[str]) -> Iterator[list[str]]:

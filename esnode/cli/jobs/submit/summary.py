@@ -4,7 +4,9 @@ import os
 from collections.abc import Sequence
 
 from esnode.base.text import counted, exact_duration, stated_size
+from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.container_command import container_command
+from esnode.jobs.model.project import project_of
 from esnode.jobs.model.references import expanded_path
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.model.time_limits import parse_time_limit
@@ -14,7 +16,7 @@ _NAMED_MAX = 3
 
 
 def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool) -> str:
-    """Name the GPUs, the time limit and the directory."""
+    """Name the GPUs, the time limit, the directory, and the version of the files."""
     gpus = counted(spec.gpu_count, "GPU")
     if not spec.gpu_count:
         gpus = "no GPU" if has_chosen_gpus else "no GPU (add --gpus 1)"
@@ -33,7 +35,24 @@ def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool)
     if spec.log_copy_path:
         path = expanded_path(spec.log_copy_path, document["id"], spec.name)
         parts.append(f"logs to {_from_home(path)}")
-    return f"{spec.name} {', '.join(parts)}"
+    return f"{spec.name} {', '.join(parts)}, and {_files(spec, document)}"
+
+
+def _files(spec: JobSpec, document: JobDocument) -> str:
+    caller = caller_process(dict(spec.environment))
+    project = project_of(caller.project)
+    files_count = project.files_count if project else 0
+    if document.get("files_warning") or not (files_count or caller.scripts):
+        return "reads its files as they are when it runs"
+    if not project or not files_count:
+        scripts = "script" if len(caller.scripts) == 1 else "scripts"
+        return f"reads its files as they are when it runs, except its {scripts}"
+    present = "takes its files as they are at its first start"
+    if project.has_predecessors:
+        return f"{present}, because it waits for other jobs"
+    if document.get("is_agent_root") is False:
+        return f"{present}, because the agent is not root"
+    return f"keeps {counted(files_count, 'file')} as submitted"
 
 
 def waiting_line(subject: str, predecessor_names: Sequence[str]) -> str:

@@ -23,6 +23,7 @@ from esnode.jobs.cluster.queue.cluster_scheduler import ClusterScheduler
 from esnode.jobs.cluster.queue.node_selection import could_run_on, rank
 from esnode.jobs.inventory.holders import describe_holders
 from esnode.jobs.manager import WorkloadManager
+from esnode.jobs.migration.outbound_manager import why_drain_waits
 from esnode.jobs.migration.replicas import may_overlap, original_of
 from esnode.jobs.model.job import Job
 from esnode.jobs.placement.rules.filters import apply_allocation, fit
@@ -105,6 +106,9 @@ async def answer_for_gpu(evacuator: Evacuator, uuid: str) -> _Reply:
     for job in work.job_table.held(*LIVE_PHASES):
         if uuid not in job.gpus:
             continue
+        if step := await _plan_for_files(job):
+            steps.append(step)
+            continue
         step = await _plan_job(scheduler, job, filled)
         if not step.destination and evacuator.restarts and evacuator.may_restart_for_drain(job):
             with suppress(EvictionRefused):
@@ -137,7 +141,8 @@ async def plan_local(
     ]
     jobs.sort(key=lambda job: (not job.is_live, job.id))
     filled: dict[str, NodeCapacity] = {}
-    steps += [await _plan_job(scheduler, job, filled) for job in jobs[:JOBS_MAX]]
+    for job in jobs[:JOBS_MAX]:
+        steps.append(await _plan_for_files(job) or await _plan_job(scheduler, job, filled))
     if len(jobs) > JOBS_MAX:
         detail = f"not checked; a dry run covers {JOBS_MAX} jobs per node"
         steps.append(DrainStep(name=f"{len(jobs) - JOBS_MAX} more jobs", detail=detail))
@@ -169,6 +174,12 @@ def _plan_external(
         for uuid, workloads in holders.items()
         if workloads
     ]
+
+
+async def _plan_for_files(job: Job) -> DrainStep | None:
+    """Return the step of a job that stays, because it could not start again; else None."""
+    reason = await why_drain_waits(job)
+    return DrainStep(job=job.id, name=job.name, detail=reason) if reason else None
 
 
 async def _plan_job(

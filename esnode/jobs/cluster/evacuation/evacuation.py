@@ -50,7 +50,7 @@ from esnode.jobs.cluster.queue.node_selection import NodeOption
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.migration.outbound import BY, OutboundMigration
-from esnode.jobs.migration.outbound_manager import OutboundManager, why_immovable
+from esnode.jobs.migration.outbound_manager import OutboundManager, why_drain_waits, why_immovable
 from esnode.jobs.migration.replicas import original_of
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
@@ -128,6 +128,8 @@ class Evacuator:
     """Shared with the scheduler integration and policies."""
     _restored_unix_seconds: list[float] = field(default_factory=list, init=False)
     """The start times that were loaded from `history_file`."""
+    _lacking_files: set[JobId] = field(default_factory=set, init=False)
+    """The jobs that a drain has left running, because they could not start again."""
     _nursery: trio.Nursery | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
@@ -155,6 +157,7 @@ class Evacuator:
                     if self.claims and self.claims.is_due(JobId(proposal.job)):
                         self.evictions.retry_now(proposal.job)
                 refused = await self.evictions.request_all(self, proposals)
+                self._lacking_files &= {request.job for request, _ in refused}
                 await self._renew_claims([request for request, _ in refused])
                 self.held = tuple(
                     request.as_blocked(self._with_claim(request, reason))
@@ -185,6 +188,8 @@ class Evacuator:
         """A job can stay where it is only short of power, or where a lower limit may cool it."""
         job = self.work.job_table.get(JobId(request.job))
         if job is None or job.phase is not Phase.RUNNING or not job.gpus:
+            return False
+        if job.id in self._lacking_files:
             return False
         if request.cause is Cause.HEAT and self._may_limit_cool(job):
             return False
@@ -319,6 +324,7 @@ class Evacuator:
         cause = proposal.cause
         assert job is not None
         assert self._nursery is not None
+        await self._check_files(job, cause)
         try:
             destination, effect = await self._destination(job, cause)
         except EvictionRefused as refused:
@@ -352,6 +358,18 @@ class Evacuator:
         if move.departure.is_over and move.departure.outcome is not MigrationStep.RELEASED:
             raise EvictionRefused(move.departure.reason)
         return partial(_outcome, move, f"job {job.name} migrated to {destination.name}")
+
+    async def _check_files(self, job: Job, cause: Cause) -> None:
+        """Raise `EvictionRefused` if a drain would stop a healthy job that is then held."""
+        self._lacking_files.discard(job.id)
+        if cause is not Cause.DRAIN or not job.is_live:
+            return
+        conditions = self.condition()
+        # A drain hides these causes, for which the job should save while it still can.
+        is_at_risk = not {*conditions.failing, *conditions.hot}.isdisjoint(job.gpus)
+        if not is_at_risk and (reason := await why_drain_waits(job)):
+            self._lacking_files.add(job.id)
+            raise EvictionRefused(reason)
 
     async def _restart(self, job: Job, proposal: EvictionRequest, why_no_peer: str) -> Outcome:
         """Start a restart on other local GPUs, or raise `EvictionRefused`."""

@@ -2,7 +2,7 @@
 
 import json
 
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from esnode.jobs.model.project import Project, files_checksum, is_marker, origin_of, project_of
@@ -23,6 +23,8 @@ def test_a_project_in_any_folder_is_read_back(name):
     st.none() | st.integers() | st.lists(st.text()) | st.dictionaries(st.text(), st.none()),
 )
 def test_a_value_of_another_type_counts_as_absent(field, value):
+    assume(type(value) is not type(getattr(PROJECT, field)))
+
     assert project_of(json.dumps(PROJECT._asdict() | {field: value})) is None
 
 

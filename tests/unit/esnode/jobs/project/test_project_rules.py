@@ -1,67 +1,25 @@
 """The rules for a project's files, without any file."""
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from esnode.jobs.project import rules
 from esnode.jobs.project.rules import Action
 
 
-@pytest.mark.parametrize(
-    ("code", "expected"),
-    [
-        ("git pull && python a.py", True),
-        ("cd x; git -C sub -c a=b --no-pager checkout main", True),
-        ("if true; then LC_ALL=C git reset --hard; fi", True),
-        ("git \\\n  switch next", True),
-        ("sed -E -i 's/a/b/' config.yaml", True),
-        ("sed --in-place=.old s/a/b/ config.yaml", True),
-        ("echo 'if this fails, git pull first'", False),
-        ("git rev-parse HEAD > commit.txt", False),
-        ("git log --grep merge", False),
-        ("sed -n 3p list-i.txt", False),
-    ],
-)
-def test_commands_that_update_the_project_are_recognized(code, expected):
-    assert rules.updates_project(code) is expected
-
-
-@pytest.mark.parametrize(
-    ("code", "expected"),
-    [
-        ("echo 1 > config.yaml", True),
-        ('echo 1 >>"config.yaml"; run', True),
-        ("cp -f base.yaml config.yaml 2>/dev/null", True),
-        ("render | tee -a config.yaml other.txt", True),
-        ("cp config.yaml out/saved.yaml", False),
-        ("python a.py < config.yaml", False),
-        ("echo cp a config.yaml", False),
-    ],
-)
-def test_written_files_are_recognized(code, expected):
-    assert ("config.yaml" in set(rules.written_paths(code))) is expected
-
-
-def test_a_copy_into_a_folder_writes_the_file_of_that_name():
-    assert "./config.yaml" in set(rules.written_paths("cp variants/config.yaml ."))
-
-
-@given(st.lists(st.sampled_from(["git", "sed", "cp", "tee", "-C", "-i", ">", ";", "'", "a", "\n"])))
-def test_any_shell_code_is_judged_alike_after_an_unrelated_command(words):
-    code = " ".join(words)
-
-    assert rules.updates_project(f"echo a; {code}") == rules.updates_project(code)
-    assert [*rules.written_paths(f"echo a; {code}")] == [*rules.written_paths(code)]
-
-
 def test_git_keeps_code_and_configuration_but_no_data_or_environment():
     tracked = {"a.py", "conf/a.yaml", "data.csv", "a.json", "b.json", "pyproject.toml", ".ci/a.sh"}
-    untracked = ["new.py", "out/copy.py", "conf/new.yaml", "run.json"]
+    untracked = ["new.py", "out/copy.py", "conf/new.yaml", "conf/run1/used.yaml", "run.json"]
 
     kept = rules.kept_in_git(tracked, untracked, named=["b.json", "run.json", "ignored.yaml"])
 
-    assert kept == {"a.py", "conf/a.yaml", "b.json", "new.py", "run.json"}
+    assert kept == {"a.py", "conf/a.yaml", "conf/new.yaml", "b.json", "new.py", "run.json"}
+
+
+def test_untracked_configuration_is_left_out_at_the_top_and_beside_code():
+    tracked = {"a.yaml", "net/a.yaml", "net/model.py", "out/.keep.yaml"}
+    untracked = ["best.yaml", "net/best.yaml", "out/best.yaml"]
+
+    assert rules.kept_in_git(tracked, untracked, named=[]) == tracked - {"out/.keep.yaml"}
 
 
 @pytest.mark.parametrize(
