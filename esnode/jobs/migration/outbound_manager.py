@@ -78,7 +78,7 @@ def _keeps_files(job: Job) -> bool:
 
 async def why_drain_waits(job: Job) -> str:
     """Return why a drain must not stop a running job, which could not start again; else empty."""
-    if not job.is_live or not _keeps_files(job):
+    if not job.is_live or not _keeps_files(job) or why_immovable(job):
         return ""
     with files_deadline(PATHS_SECONDS):
         if not await check_user_files(would_be_held, job):

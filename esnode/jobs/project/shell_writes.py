@@ -22,7 +22,7 @@ _GIT_UPDATES = ("pull", "checkout", "switch", "reset", "merge", "rebase", "apply
 _SED_IN_PLACE = re.compile(r"-[a-zA-Z]*i|--in-place")
 _SED_SCRIPT_OPTIONS = ("-e", "-f", "--expression", "--file")
 _HOME = re.compile(r"^\$(HOME|\{HOME\})(?=/)")
-_EXPANSION = re.compile(r"[$`*?\[{]")
+_EXPANSION = re.compile(r"[$`*?\[{\0]")
 _LINE_CHARACTERS_MAX = 2000
 
 

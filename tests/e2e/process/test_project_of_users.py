@@ -35,6 +35,8 @@ esnode job submit --gpus 1 --name $USER -- python3 train.py
 echo "WHO = 'edited'" > model.py
 echo '# edited' >> train.py
 """
+UNCHANGED_AT_THE_END = "succeeded (ended with code 0)"
+"""Outside the job's namespace, the last comparison would find the edited files."""
 
 
 def start_agent(machine, user, prefix=""):
@@ -76,6 +78,7 @@ def test_a_root_agent_gives_each_user_the_submitted_files(machine):
 
     for user in USERS:
         wait_for(machine, user, f"esnode job logs {user}", f"result {user} submitted")
+        wait_for(machine, user, f"esnode job show {user}", UNCHANGED_AT_THE_END)
 
 
 @pytest.mark.slow
@@ -108,6 +111,7 @@ def test_a_project_on_the_users_own_fuse_mount_runs_as_submitted(machine):
     machine.run("root", "touch /run/go")
 
     wait_for(machine, user, "esnode job logs $USER", f"result {user} submitted")
+    wait_for(machine, user, "esnode job show $USER", UNCHANGED_AT_THE_END)
 
 
 @pytest.mark.slow
@@ -119,6 +123,7 @@ def test_an_agent_without_root_names_the_user_namespace(machine):
     machine.run("root", "touch /run/go")
 
     wait_for(machine, user, "esnode job logs $USER", f"result {user} submitted")
+    wait_for(machine, user, "esnode job show $USER", UNCHANGED_AT_THE_END)
     assert "so ssh may refuse its configuration" in machine.run(user, "esnode job logs $USER")
 
 

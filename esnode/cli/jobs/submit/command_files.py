@@ -40,11 +40,12 @@ def script_texts(command: Sequence[str]) -> list[str]:
     return [*shell_scripts(command), *_read_scripts(command).values()]
 
 
-def shell_code(command: Sequence[str]) -> dict[str, str]:
+def shell_code(command: Sequence[str], *, with_unused: bool = False) -> dict[str, str]:
     """Return the command's shell scripts by path. The command line itself has the path ""."""
     if container_command(command):
         return {}
-    texts = {"": "\n".join(shell_scripts(command)) or " ".join(command), **_read_scripts(command)}
+    texts = {"": "\n".join(shell_scripts(command)) or " ".join(command)}
+    texts |= _read_scripts(command, with_unused=with_unused)
     return {path: text for path, text in texts.items() if not path.endswith(_OTHER_LANGUAGES)}
 
 
@@ -56,9 +57,10 @@ def launch_code(command: Sequence[str]) -> str:
 
 def input_files(command: Sequence[str]) -> list[str]:
     """Return the absolute paths of the scripts and configuration files, the main script first."""
-    paths = [*local_scripts(command, os.curdir), *_read_scripts(command)]
+    # A used recipe may import a file that only an unused recipe names.
+    paths = [*local_scripts(command, os.curdir), *_read_scripts(command, with_unused=True)]
     paths += _input_names([part for word in command for part in word.lstrip("@").split("=")])
-    for script, text in shell_code(command).items():
+    for script, text in shell_code(command, with_unused=True).items():
         words = _WORD.findall(without_comments(text))
         entered = [word for before, word in pairwise(words) if before == "cd"]
         folders = (os.curdir, os.path.dirname(script), *entered[:_FOLDERS_MAX])
@@ -75,8 +77,8 @@ def _input_names(words: Sequence[str]) -> Iterator[str]:
             yield word
 
 
-def _read_scripts(command: Sequence[str]) -> dict[str, str]:
-    """Return the text of each script file, by path."""
+def _read_scripts(command: Sequence[str], *, with_unused: bool = False) -> dict[str, str]:
+    """Return the text of each script file, by path; of a Makefile, only the used recipes."""
     paths = [*local_references(command), *(word for word in command if os.path.isabs(word))]
     texts: dict[str, str] = {}
     while paths and len(texts) < _SCRIPTS_MAX:
@@ -85,7 +87,7 @@ def _read_scripts(command: Sequence[str]) -> dict[str, str]:
             continue
         with contextlib.suppress(OSError), open(path, errors="replace") as file:
             text = file.read(_SCRIPT_CHARACTERS_MAX)
-            if path.lower().endswith("makefile"):
+            if path.lower().endswith("makefile") and not with_unused:
                 from esnode.cli.jobs.submit.makefiles import used_part  # few commands need it
 
                 text = used_part(text, "\n".join((" ".join(command), *texts.values())))

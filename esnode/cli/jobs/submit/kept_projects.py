@@ -6,6 +6,7 @@ import re
 import socket
 import sys
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from typing import NamedTuple
 
 from esnode.cli.jobs.submit.caller_directory import local_references
@@ -213,7 +214,7 @@ class _StoredProject:
         changed = [repository_above(path) or path for path in map(self._real_path, repositories)]
         changed += map(self._real_path, edited)
         written = {os.path.join(self._folder, path) for path in shell_writes.written_paths(code)}
-        return any(map(self._has_kept_file_at, changed)) or any(
+        return any(path in self._kept_paths for path in changed) or any(
             os.path.isfile(path) and name_in(self._folder, path) in self._selection.files
             for path in (*written, *(os.path.join(self._folder, path) for path in edited))
         )
@@ -221,14 +222,17 @@ class _StoredProject:
     def _real_path(self, word: str) -> str:
         return os.path.realpath(os.path.join(self._folder, os.path.expanduser(word)))
 
-    def _has_kept_file_at(self, real_path: str) -> bool:
-        """Whether a path is a kept file, or a folder above one."""
+    @cached_property
+    def _kept_paths(self) -> set[str]:
+        """The real path of each kept file, and of each folder above one."""
         folder = os.path.realpath(self._folder)
-        prefix = os.path.join(real_path, "")
-        return any(
-            f"{os.path.normpath(os.path.join(folder, name))}/".startswith(prefix)
-            for name in self._selection.files
-        )
+        paths: set[str] = set()
+        for name in self._selection.files:
+            path = os.path.normpath(os.path.join(folder, name))
+            while path not in paths:
+                paths.add(path)
+                path = os.path.dirname(path)
+        return paths
 
 
 def _note(files: CommandFiles, reason: str) -> str:

@@ -207,6 +207,19 @@ def test_only_the_recipes_that_make_can_reach_count(repository, command, is_kept
     assert ("config.yaml" in kept(repository, *command)) is is_kept
 
 
+def test_outside_git_the_files_of_unused_recipes_are_kept_too(tmp_path):
+    makefile = "train:\n\tpython -m train\nplot:\n\tpython plot.py\n"
+    write_files(tmp_path, {"Makefile": makefile, "train.py": "", "plot.py": ""})
+
+    assert "train.py" in kept(tmp_path, "make", "train")
+
+
+def test_a_path_that_no_file_can_have_counts_as_unknown(repository):
+    write_files(repository, {"run.sh": "git -C ~a\0b pull; sed -i s/a/b/ a\0b"})
+
+    assert kept(repository, "sh", "run.sh") == set()
+
+
 def test_the_commit_is_recorded_if_there_is_one(repository, tmp_path):
     head = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=repository, text=True)
     write_files(tmp_path / "new", {"train.py": ""})
