@@ -133,8 +133,6 @@ class Checkpointer:
         """Ask the hook, or else signal the processes that handle the checkpoint signal."""
         if self._is_in_flight(state, keep_running=keep_running):
             return
-        if not keep_running:
-            make_room_for_output(self._tree(state))
         if not self._ask_hook(state, keep_running=keep_running):
             self._signal(state)
 
@@ -187,7 +185,7 @@ class Checkpointer:
             keeps_running=keep_running,
             hold=plan_hold(tree, savers, self._stop_signal, can_await_stop=can_await_stop),
         )
-        self._begin(request)
+        self._begin(request, tree)
         try:
             self._hook.request(
                 request.hook_request, then_exit=not keep_running, awaits_stop=request.awaits_stop
@@ -202,9 +200,10 @@ class Checkpointer:
     def _has_hook_exited(self) -> bool:
         return any(status.state == "exited" for status in self._statuses())
 
-    def _begin(self, request: _Request) -> None:
-        """Persist a request that is about to be sent, and suspend its shells."""
+    def _begin(self, request: _Request, tree: Sequence[JobProcess]) -> None:
+        """Persist a request that is about to be sent, and suspend its shells and launchers."""
         hold = request.hold
+        make_room_for_output(tree, hold, self._stop_signal)
         # The shells of an earlier request stay suspended, because their saver may have exited.
         if self._request is not None and (earlier := self._request.hold):
             hold = earlier.joined(hold) if hold else earlier
@@ -289,7 +288,10 @@ class Checkpointer:
             if handlers_count or not tree or not 0 <= age_seconds < STARTUP_SECONDS:
                 break
             time.sleep(_POLL_SECONDS)
-        targets = tuple((process.pid, process.start_ticks) for process in recipients(tree, number))
+        # Once its saver has exited, a suspended shell looks like a recipient. It cannot answer.
+        held = self._request.hold.shells if self._request and self._request.hold else ()
+        found = ((process.pid, process.start_ticks) for process in recipients(tree, number))
+        targets = tuple(process for process in found if process not in held)
         if self._request is not None and self._request.signalled and not targets:
             return  # the job is exiting in response to the previous request
         self._begin(
@@ -302,7 +304,8 @@ class Checkpointer:
                 ready_before=_version(self._ready),
                 saved_before_unix_seconds=self._last_write(),
                 hold=plan_hold(tree, [pid for pid, _ in targets], self._stop_signal),
-            )
+            ),
+            tree,
         )
         self._send(targets, number)
 
@@ -314,7 +317,8 @@ class Checkpointer:
     def may_stop(self, state: launch.SupervisorState | None) -> bool:
         """Return whether the stop signal can be sent without interrupting a save.
 
-        This also records when the save was first seen finished, and may set `failure`.
+        This also records when the save was first seen finished, may set `failure`, and continues
+        the launchers of a save that takes too long.
         """
         if self._request is None:
             return self._ready.exists()
@@ -323,7 +327,17 @@ class Checkpointer:
             self._answered_unix_seconds = unix_seconds()
         if is_over:
             self._note_exits(self._request)
+        else:
+            self._continue_launchers(self._request)
         return is_over
+
+    def _continue_launchers(self, request: _Request) -> None:
+        """The save may need a suspended launcher after all, so leave it half of the timeout."""
+        hold = request.hold
+        is_due = request.age_seconds() >= self._spec.checkpoint_timeout_seconds / 2
+        if hold is not None and hold.launchers and is_due:
+            self._send(hold.launchers[::-1], signal.SIGCONT)
+            self._store(request, hold=msgspec.structs.replace(hold, launchers=()))
 
     def _note_exits(self, request: _Request) -> None:
         if request.hold and request.signalled and request.have_savers_crashed is None:

@@ -1,7 +1,8 @@
 """Finds the processes that are held while a job saves a checkpoint for a stop.
 
 After its save, a training with the hook waits for its stop signal. Any other program exits, so the
-shells above it are suspended; see `shell_suspension`. A *saver* is a process that is asked to save.
+shells and launchers above it are suspended; see `shell_suspension`. A *saver* is a process that is
+asked to save.
 """
 
 import os
@@ -36,6 +37,8 @@ class ShellHold(msgspec.Struct, frozen=True, kw_only=True):
     """All processes above the savers, children first. `su` suspends itself with its shell."""
     awaits_stop: bool = False
     """The hook's trainings wait for their stop signal after the save."""
+    launchers: tuple[tuple[int, int], ...] = ()
+    """Those of `shells` that are other programs, and wait only for a limited time."""
 
     def joined(self, other: ShellHold) -> ShellHold:
         """Return a hold that covers the processes of both."""
@@ -43,6 +46,7 @@ class ShellHold(msgspec.Struct, frozen=True, kw_only=True):
             shells=tuple(dict.fromkeys((*self.shells, *other.shells))),
             ancestors=tuple(dict.fromkeys((*other.ancestors, *self.ancestors))),
             awaits_stop=other.awaits_stop,
+            launchers=tuple(dict.fromkeys((*self.launchers, *other.launchers))),
         )
 
 
@@ -55,7 +59,7 @@ def plan_hold(
 ) -> ShellHold | None:
     """Return the hold for these savers; None if nothing is held.
 
-    Only the shells above the savers are suspended. Others may feed a saver, filter its log, or do
+    Only processes above the savers are suspended. Others may feed a saver, filter its log, or do
     its save.
     """
     ancestors = {process.pid: process.start_ticks for process in _ancestors(tree, saver_pids)}
@@ -70,6 +74,9 @@ def plan_hold(
     return ShellHold(
         shells=tuple((pid, ancestors[pid]) for pid in shells),
         ancestors=tuple(reversed(ancestors.items())),
+        launchers=tuple(
+            (pid, ancestors[pid]) for pid in shells if not roles.runs_next_command(pid)
+        ),
     )
 
 
@@ -81,14 +88,18 @@ def _ancestors(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> Itera
             yield from _ancestors(process.children, saver_pids)
 
 
-def make_room_for_output(tree: Sequence[JobProcess]) -> None:
-    """Enlarge the pipes that the job's shells read.
+def make_room_for_output(
+    tree: Sequence[JobProcess], hold: ShellHold | None, stop_signal: signal.Signals
+) -> None:
+    """Enlarge the pipes that the job's shells and launchers read.
 
-    That includes shells without a hold: the supervisor suspends them if the job saves on its stop
+    That includes those without a hold: the supervisor suspends them if the job saves on its stop
     signal.
     """
-    pids = [process.pid for process in flatten(tree)]
-    shell_suspension.make_room_for_output(ProcessRoles(pids, EnvironmentReader()))
+    roles = ProcessRoles([process.pid for process in flatten(tree)], EnvironmentReader())
+    launchers = {above for saver in roles.savers(stop_signal) for above in roles.above(saver)}
+    launchers.update(pid for pid, _ in (hold.launchers if hold else ()))
+    shell_suspension.make_room_for_output(roles, launchers)
 
 
 def wait_until_suspended(hold: ShellHold) -> None:

@@ -62,7 +62,7 @@ FENCE_SECONDS = 2.0
 RETRY_SECONDS = 1.0
 KILL_AGAIN_SECONDS = 0.5
 _HELPERS_GRACE_RATIO = 0.5
-"""The part of the grace period for which a program's descendants wait for the program's exit."""
+"""The part of the grace period for which a program's descendants and launchers await its exit."""
 _LINGER_SECONDS = 0.25
 """After the command's own exit, processes that are ending anyway get this long to do so."""
 KEEP_OUTPUT_SECONDS = 10.0
@@ -442,6 +442,7 @@ class JobSupervisor:
         if self._release_helpers_at is not None and now >= self._release_helpers_at:
             self._release_helpers_at = None
             self._sequence.release_helpers()
+            self._sequence.continue_launchers()
 
     def _note_abandoned(self, found: ProcessSet, *, is_kill: bool = False) -> None:
         """Remember the processes that are about to be stopped, if the command has exited by itself.

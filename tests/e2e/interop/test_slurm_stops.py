@@ -24,8 +24,10 @@ SCRIPTS = {
     "background": f"{TRAIN} & wait\n{NEXT}",
     "exit trap": f"# To end this script: kill $$\n{COPY_OUT}\n{TRAIN}\n{NEXT}",
     "python launcher": f"exec {sys.executable} launcher.py {TRAIN}",
+    "os.system": f"exec {sys.executable} system.py {TRAIN}",
 }
 LAUNCHER = "import subprocess, sys; subprocess.run(sys.argv[1:]); print('published')"
+SYSTEM = "import os, sys; os.system(' '.join(sys.argv[1:])); print('published')"
 CANCEL = ("scancel",)
 WARN = ("scancel", "--signal=USR1")
 STOPS = [("hook", CANCEL), ("hook", WARN), ("terminate", CANCEL), ("signal", WARN)]
@@ -81,7 +83,12 @@ def test_training_saves_and_its_script_runs_no_further_command(
     slurm, tmp_path, name, style, stop_command
 ):
     install(tmp_path / "hook")
-    files = {"train.py": TRAINING, "run.sh": SCRIPTS[name], "launcher.py": LAUNCHER}
+    files = {
+        "train.py": TRAINING,
+        "run.sh": SCRIPTS[name],
+        "launcher.py": LAUNCHER,
+        "system.py": SYSTEM,
+    }
     for file, text in files.items():
         (tmp_path / file).write_text(text)
     command = [sys.executable, "-S", "hook", "--checkpoint=out", "--", "bash", "run.sh"]

@@ -173,6 +173,19 @@ def test_restarted_agent_stops_the_shell_of_a_training_that_has_exited(jobs, sty
     assert "published" not in jobs.output(job)
 
 
+def test_restarted_agent_does_not_ask_the_suspended_shell_to_save(jobs):
+    job = start(jobs, f'trap : EXIT; "$@" --save-on SIGUSR1; {NEXT}', "signal")
+    save(jobs, job)
+    jobs.adapter = LocalProcesses(jobs.folder, jobs.groups)
+
+    jobs.adapter.checkpoint(job)
+
+    assert jobs.adapter.is_saved(job)
+    jobs.adapter.stop(job)
+    assert jobs.wait_for_end(job).checkpoint.is_saved
+    assert "published" not in jobs.output(job)
+
+
 def test_esnode_instrument_holds_a_shell_that_the_scheduler_does_not_signal(tmp_path):
     with under_esnode_instrument(tmp_path, f"trap 'echo trap' EXIT; \"$@\"; {NEXT}") as process:
         process.send_signal(signal.SIGTERM)

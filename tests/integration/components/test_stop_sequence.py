@@ -14,6 +14,7 @@ from tests.support.harness.jobs.wrapped_training import (
     DEFAULT_SLURM,
     NEXT,
     POD,
+    STOPPERS,
     is_suspended,
     save,
     slurm_variables,
@@ -433,3 +434,119 @@ def test_long_save_is_awaited_after_the_script_has_exited(tmp_path):
         (tmp_path / "slow").unlink()
 
         assert process.stdout.read() == "saving\nsaved\n"
+
+
+PLAIN_LAUNCHERS = {
+    "run": PYTHON_LAUNCHERS["run"],
+    "stream": PYTHON_LAUNCHERS["stream"],
+    "system": "import shlex; os.system(shlex.join(sys.argv[1:]))",
+    "multiprocessing": """
+import multiprocessing
+code = "import sys; sys.argv[1] = sys.argv[4]" + sys.argv[3]
+child = multiprocessing.get_context("fork").Process(target=exec, args=(code, {}))
+child.start(); child.join()""",
+}
+
+
+def publishing(name):
+    return "exec " + python(f"{PLAIN_LAUNCHERS[name]}\nprint('published')")
+
+
+@pytest.mark.parametrize("style", ["signal", "terminate"])
+@pytest.mark.parametrize("name", PLAIN_LAUNCHERS)
+def test_launcher_waits_for_a_program_with_its_own_handler_in_a_job(jobs, name, style):
+    job = start(jobs, f"touch talkative; {publishing(name)}", style, stop={"grace": "280s"})
+    save(jobs, job)
+    assert is_suspended(jobs.main_pid(job)) == (style == "signal")
+
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job).end == "stopped"
+    assert "published" not in jobs.output(job)
+    assert jobs.path(job, "work/out/last.pt").exists()
+
+
+@pytest.mark.parametrize(("style", "number"), STYLES)
+@pytest.mark.parametrize("name", PLAIN_LAUNCHERS)
+def test_launcher_waits_for_a_program_with_its_own_handler_under_a_scheduler(
+    tmp_path, scheduler, name, style, number
+):
+    code, printed = stopped(tmp_path, publishing(name), style, number, **scheduler)
+
+    assert (code, "published" in printed) == (143, False)
+    assert (tmp_path / "out/last.pt").exists()
+
+
+SAVES_THROUGH_LAUNCHER = """
+import os, signal, socket, sys, time
+def save(*_):
+    {request}
+    os.system("mkdir out && echo weights >out/last.pt")
+    os._exit(0)
+signal.signal(signal.SIGTERM, save)
+signal.signal(signal.SIGUSR1, save)
+print("training", file=sys.stderr if os.isatty(0) else sys.stdout, flush=True)
+time.sleep(280)
+"""
+SERVING_LAUNCHERS = {
+    "listening socket": (
+        """import socket
+server = socket.create_server(("127.0.0.1", 0))
+os.environ["PORT"] = str(server.getsockname()[1])
+subprocess.Popen(program)
+server.accept()[0].send(b"x")""",
+        'socket.create_connection(("127.0.0.1", int(os.environ["PORT"]))).recv(1)',
+    ),
+    "input": (
+        """child = subprocess.Popen(program, stdin=-1)
+while not os.path.exists("asked"): time.sleep(0.02)
+child.stdin.close()""",
+        'open("asked", "w"); sys.stdin.read()',
+    ),
+    "terminal": (
+        """master, terminal = os.openpty()
+subprocess.Popen(program, stdin=terminal, stdout=terminal, stderr=1)
+os.read(master, 1); os.write(master, b"yes\\n")""",
+        'os.write(1, b"?"); os.read(0, 1)',
+    ),
+    "files": (
+        """subprocess.Popen(program)
+while not os.path.exists("asked"): time.sleep(0.02)
+open("answered", "w")""",
+        'open("asked", "w")\n    while not os.path.exists("answered"): time.sleep(0.02)',
+    ),
+}
+
+
+def serving(name):
+    launcher, request = SERVING_LAUNCHERS[name]
+    program = SAVES_THROUGH_LAUNCHER.format(request=request)
+    code = f"program = [sys.executable, '-c', {program!r}]\n{launcher}\ntime.sleep(280)"
+    return f"exec {python(code)}"
+
+
+@pytest.mark.parametrize("where", STOPPERS)
+@pytest.mark.parametrize("name", ["listening socket", "input", "terminal"])
+def test_launcher_that_may_serve_the_save_keeps_running(tmp_path, where, name):
+    STOPPERS[where](tmp_path, serving(name))
+
+    assert (tmp_path / "out/last.pt").exists()
+
+
+def test_suspended_launcher_is_continued_after_half_of_the_checkpoint_s_timeout(jobs):
+    job = start(jobs, serving("files"), "", {"timeout": "4s"})
+    jobs.adapter.checkpoint(job)
+    assert is_suspended(jobs.main_pid(job))
+
+    wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
+
+    assert jobs.path(job, "work/out/last.pt").exists()
+
+
+def test_suspended_launcher_is_continued_after_half_of_the_grace_period(jobs):
+    job = start(jobs, serving("files"), "", stop={"grace": "6s"})
+
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job).end == "stopped"
+    assert jobs.path(job, "work/out/last.pt").exists()

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from .stop_order import StopOrder
 
 LEFTOVERS_SECONDS = 10.0
+LAUNCHER_WAIT_SECONDS = 300.0
+"""Half of a job's default `checkpoint.timeout`, because the scheduler's grace period is unknown."""
 _SIGNAL_DELAY_SECONDS = 0.1
 """A scheduler that signals every process may set off a trap this long before the launcher wakes."""
 
@@ -42,6 +44,7 @@ class CommandStop:
         self._signalled_at = signalled_at
         self._environments = EnvironmentReader()
         self._kill_at: float | None = None
+        self._continue_launchers_at: float | None = time.monotonic() + LAUNCHER_WAIT_SECONDS
         self.is_after_save = is_after_save
         """The hook has saved, so no process has anything left to save."""
         self.is_command_saver = False
@@ -83,6 +86,9 @@ class CommandStop:
         """Send the signals that are due. Return whether the stop has nothing more to wait for."""
         deferred = self.sequence.deferred
         self.sequence.poll()
+        if self._continue_launchers_at and time.monotonic() >= self._continue_launchers_at:
+            self._continue_launchers_at = None
+            self.sequence.continue_launchers()
         if self._kill_at is None:
             return False
         if any(map(bash_traps.has_trap, deferred - self.sequence.deferred)):

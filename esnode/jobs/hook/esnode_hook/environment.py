@@ -33,6 +33,9 @@ RUN = "ESNODE_JOB_HOOK_RUN"
 LAUNCHER_FOLDER = "ESNODE_JOB_HOOK_LAUNCHER"
 SHIELD = "ESNODE_JOB_HOOK_SHIELD"
 """Set if the scheduler signals every process of the job."""
+NO_HANDLER_MARKS = {15: 58, 10: 59}
+"""For SIGTERM and SIGUSR1: an unused real-time signal, which a Python with the shield catches while
+its program has no handler of its own. Importing `signal` here would slow every Python's start."""
 
 
 def hook_environment(

@@ -17,6 +17,7 @@ import os
 import signal
 from typing import TYPE_CHECKING, NamedTuple
 
+from .environment import NO_HANDLER_MARKS
 from .process_tree import is_fork
 from .python_helpers import FORK_SERVER, RESOURCE_TRACKER, SPAWNED, helper_kind
 
@@ -66,6 +67,12 @@ class Process(NamedTuple):
     def catches(self, *numbers: int) -> bool:
         """Return whether the process has a handler for each of these signals."""
         return all(self.caught_mask >> (number - 1) & 1 for number in numbers)
+
+    def handles(self, number: int) -> bool:
+        """Return whether the program itself has a handler, and not only the hook's shield."""
+        mark = NO_HANDLER_MARKS.get(number)
+        is_marked = mark is not None and self.catches(mark) and not self.catches(signal.SIGVTALRM)
+        return self.catches(number) and not is_marked
 
     def ignores(self, number: int) -> bool:
         """Return whether the process ignores this signal."""
@@ -171,6 +178,10 @@ class ProcessRoles:
         """Whether the process has a handler for this signal."""
         return pid in self._processes and self._processes[pid].catches(number)
 
+    def handles(self, pid: int, number: int) -> bool:
+        """Whether the program itself has a handler, and not only the hook's shield."""
+        return pid in self._processes and self._processes[pid].handles(number)
+
     def catches_everything(self, pid: int) -> bool:
         """Whether the process's handlers say nothing. No program handles SIGVTALRM on purpose."""
         return self.catches(pid, signal.SIGVTALRM)
@@ -209,6 +220,11 @@ class ProcessRoles:
         """
         return is_fork(pid) or (self._helpers.get(pid) == SPAWNED and not _is_rank(pid))
 
+    def is_python_child(self, pid: int) -> bool:
+        """Whether `multiprocessing` may have started the process, by any of its methods."""
+        is_python = pid in self._processes and self._processes[pid].is_python
+        return is_python and (is_fork(pid) or self._helpers.get(pid) == SPAWNED)
+
     def is_launcher(self, pid: int) -> bool:
         """Whether the process only starts other programs, and passes signals on to them."""
         process = self._processes.get(pid)
@@ -224,19 +240,28 @@ class ProcessRoles:
         # starts the first rank. Any other handles the signals that it would relay, and has Python
         # below it.
         if process.is_python:
-            return process.catches(signal.SIGTERM) and self._starts_first_rank(pid, programs)
+            return process.handles(signal.SIGTERM) and self._starts_first_rank(pid, programs)
         is_relay = process.catches(signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
         return is_relay and any(self._processes[below].is_python for below in self.below(pid))
 
     def savers(self, number: int) -> list[int]:
-        """Return the processes that may save on this signal, other than shells."""
-        return [
+        """Return the processes that may save on this signal, other than shells.
+
+        A Python that has only the shield counts, because it may start a training with the hook.
+        Above a program with a handler of its own, it is that program's wrapper instead.
+        """
+        catchers = [
             pid
             for pid, process in self._processes.items()
             if process.catches(number)
             and process.name != SAVED_TRAINING_NAME
             and not self.serves_files(pid)
             and not (process.is_shell or self.is_worker(pid) or self.is_launcher(pid))
+        ]
+        handlers = {pid for pid in catchers if self.handles(pid, number)}
+        deliberate = {pid for pid in handlers if not self.catches_everything(pid)}
+        return [
+            pid for pid in catchers if pid in handlers or deliberate.isdisjoint(self.below(pid))
         ]
 
     def children(self, pid: int) -> list[int]:

@@ -1,11 +1,14 @@
-"""Suspends the shells above a program that saves for a stop.
+"""Suspends the shells and launchers above a program that saves for a stop.
 
 A shell starts its next command as soon as the program has saved and exited. That command would
 publish a half-trained model, or delete the checkpoint. So the shell gets SIGSTOP before the save,
 and its stop signal after the save. An earlier stop signal would run its EXIT trap during the save.
 
+`make` and `xargs` count as shells here. A *launcher* is any other program above the saver, such as
+a Python script. It may take part in the save, so it is suspended only if the kernel shows no sign
+of that, and only for a limited time. `suspendable` is the rule for jobs, Slurm and pods alike.
+
 A training with the hook needs no suspension, because it waits; see `saved_training`.
-`make` and `xargs` count as shells here.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ import stat
 from typing import TYPE_CHECKING
 
 from .bash_traps import would_see_success
+from .process_tree import parent_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
@@ -27,12 +31,16 @@ if TYPE_CHECKING:
 _PIPE_BYTES = 1 << 20
 """The most that an ordinary user may ask for by default. Source: pipe(7), `pipe-max-size`."""
 _F_SETPIPE_SZ = 1031  # `fcntl` has this name only since Python 3.10
+_STANDARD_STREAMS = ("0", "1", "2")
+_TERMINAL_MASTERS = ("/dev/ptmx", "/dev/pts/ptmx")
+_CONNECTIONS = ("socket:", "/dev/pts/", "/dev/tty")
+"""How the names of sockets and terminals begin in /proc/PID/fd."""
 
 
 def shells_for_request(
     roles: ProcessRoles, savers: Collection[int], stop_signal: signal.Signals, *, can_wait: bool
 ) -> list[int] | None:
-    """Return the shells to suspend before a request to save; None if the savers wait instead.
+    """Return the processes to suspend before a request to save; None if the savers wait instead.
 
     An EXIT trap that would otherwise see 0 needs the savers' exit code. The savers then exit, and
     the shells from that trap downwards keep running to pass the code up.
@@ -44,12 +52,26 @@ def shells_for_request(
     if can_wait and not traps:
         return None
     others = [pid for pid in wrappers if not roles.descends_from(pid, traps)]
-    return suspendable(roles, others, savers)
+    return suspendable(roles, others, savers, stop_signal)
 
 
-def suspendable(roles: ProcessRoles, wrappers: Iterable[int], savers: Collection[int]) -> list[int]:
-    """Return the shells among these wrappers, except those whose output a save may need."""
-    return [pid for pid in wrappers if roles.runs_next_command(pid) and not _feeds(pid, savers)]
+def suspendable(
+    roles: ProcessRoles, wrappers: Iterable[int], savers: Collection[int], stop_signal: int
+) -> list[int]:
+    """Return those of the savers' wrappers that a save does not need."""
+    return [pid for pid in wrappers if not _may_serve_save(roles, pid, savers, stop_signal)]
+
+
+def _may_serve_save(
+    roles: ProcessRoles, wrapper: int, savers: Collection[int], stop_signal: int
+) -> bool:
+    if any(_feeds(roles, wrapper, saver) for saver in savers):
+        return True
+    if roles.runs_next_command(wrapper):
+        return False
+    is_prepared = roles.handles(wrapper, stop_signal) or roles.ignores(wrapper, stop_signal)
+    # `torchrun` serves the store through which its ranks agree.
+    return is_prepared or roles.is_launcher(wrapper) or _has_own_connection(wrapper)
 
 
 def suspend(shells: ProcessSet, send: Callable[[ProcessSet, int], None]) -> None:
@@ -59,7 +81,7 @@ def suspend(shells: ProcessSet, send: Callable[[ProcessSet, int], None]) -> None
 
 
 def make_room_for_output(roles: ProcessRoles, suspended: Collection[int] = ()) -> None:
-    """Enlarge the pipes that shells and suspended scripts read, as in `result=$(python train.py)`.
+    """Enlarge the pipes that shells and suspended launchers read, as in `out=$(python train.py)`.
 
     This may block on a hung file system, so a job's supervisor leaves it to the agent.
     """
@@ -82,26 +104,51 @@ def _enlarge_input_pipes(shell: int) -> None:
                 fcntl.fcntl(pipe, _F_SETPIPE_SZ, _PIPE_BYTES)
 
 
-def _feeds(shell: int, trainings: Iterable[int]) -> bool:
-    """Return whether a shell writes to a pipe from which one of these processes reads."""
-    written = _targets(shell, stat.S_IWUSR)
-    for training in trainings:
-        # A pipe with both ends in the training, such as make's job server, carries no input.
-        own = _targets(training, stat.S_IWUSR)
-        for target, link in _targets(training, stat.S_IRUSR).items():
-            with contextlib.suppress(OSError):
-                if target in written and target not in own and stat.S_ISFIFO(os.stat(link).st_mode):
-                    return True
-    return False
+def _feeds(roles: ProcessRoles, wrapper: int, saver: int) -> bool:
+    """Return whether a wrapper writes to a pipe from which the saver reads."""
+    # A pipe with both ends in the saver, such as make's job server, carries no input.
+    written = _targets(wrapper, stat.S_IWUSR).keys() - _targets(saver, stat.S_IWUSR).keys()
+    pipes_count = 0
+    for target, link in _targets(saver, stat.S_IRUSR).items():
+        with contextlib.suppress(OSError):
+            pipes_count += target in written and stat.S_ISFIFO(os.stat(link).st_mode)
+    # `multiprocessing` gives each child one pipe that only tells it of its parent's exit.
+    has_sentinel = roles.is_python_child(saver) and not roles.runs_next_command(wrapper)
+    return pipes_count > has_sentinel
+
+
+def _has_own_connection(pid: int) -> bool:
+    """Return whether a process may hold a socket or a terminal that it did not inherit."""
+    try:
+        files = _open_files(pid)
+    except OSError:  # a setuid program
+        return True
+    inherited = {files.get(name) for name in _STANDARD_STREAMS}
+    with contextlib.suppress(OSError):
+        inherited.update(_open_files(parent_of(pid)).values())
+    # All masters have one name, so the parent's says nothing about this one.
+    return any(
+        target in _TERMINAL_MASTERS or (target.startswith(_CONNECTIONS) and target not in inherited)
+        for target in files.values()
+    )
+
+
+def _open_files(pid: int) -> dict[str, str]:
+    """Return the name of the file behind each descriptor. Raises `OSError`."""
+    files = {}
+    for name in os.listdir(f"/proc/{pid}/fd"):
+        with contextlib.suppress(FileNotFoundError):  # closed meanwhile
+            files[name] = os.readlink(f"/proc/{pid}/fd/{name}")
+    return files
 
 
 def _targets(pid: int, access: int) -> dict[str, str]:
     """Return the name of each file that a process has opened with this access, with its link."""
     links = {}
     with contextlib.suppress(OSError):  # the process has exited
-        for name in os.listdir(f"/proc/{pid}/fd"):
+        for name, target in _open_files(pid).items():
             link = f"/proc/{pid}/fd/{name}"
             with contextlib.suppress(FileNotFoundError):
                 if os.lstat(link).st_mode & access:  # the mode shows how the file was opened
-                    links[os.readlink(link)] = link
+                    links[target] = link
     return links

@@ -16,6 +16,7 @@ import signal
 import threading
 import time
 
+from .environment import NO_HANDLER_MARKS
 from .import_watcher import after_import
 from .python_helpers import FORK_SERVER, helper_kind
 
@@ -69,7 +70,15 @@ class _Shield:
         self._set_handler(signalnum, self._on_signal if is_shielded else handler)
         previous = self._handlers[signalnum]
         self._handlers[signalnum] = handler
+        self._mark(signalnum, has_handler=handler != signal.SIG_DFL)
         return previous
+
+    def _mark(self, number: int, *, has_handler: bool) -> None:
+        """Show in the kernel's masks whether the shield is the only handler. Forks inherit that."""
+        try:
+            self._set_handler(NO_HANDLER_MARKS[number], signal.SIG_DFL if has_handler else _ignore)
+        except (KeyError, ValueError, OSError):
+            return  # this system has other signals, and no /proc to show them
 
     def getsignal(self, signalnum: int) -> Any:
         """Replace `signal.getsignal`."""
@@ -83,7 +92,10 @@ class _Shield:
         self._deciding.add(number)
         try:
             is_saving = self._is_job_saving()
-            if is_saving or os.path.exists(os.path.join(self._folder, PASSING_FILE)):
+            is_passing = os.path.exists(os.path.join(self._folder, PASSING_FILE))
+            # A launcher that the signal ends must not give its threads time for their next command.
+            is_fatal = number == signal.SIGTERM and not callable(self._handlers[number])
+            if is_saving or (is_passing and not is_fatal):
                 _discard_output_without_reader()
         finally:
             self._deciding.discard(number)
@@ -134,6 +146,10 @@ class _Shield:
             self.signal(signal.SIGTERM, lambda *_: os._exit(0))  # as PyTorch's, for the parent
 
         module._set_worker_signal_handlers = set_worker_signal_handlers
+
+
+def _ignore(number: int, frame: FrameType | None) -> None:
+    """Do nothing. Unlike `SIG_IGN`, a handler does not pass to the programs that Python starts."""
 
 
 def _is_fork_server() -> bool:

@@ -27,8 +27,6 @@ class StopOrder(NamedTuple):
     """The deferred processes that await their own descendants."""
     helpers: set[int]
     """The deferred processes that await an ancestor, apart from its workers."""
-    scripts: frozenset[int] = frozenset()
-    """The wrappers to suspend although they are no shells, such as a Python script."""
 
 
 def order_in_job(roles: ProcessRoles, number: int) -> StopOrder:
@@ -72,15 +70,7 @@ def order_under_scheduler(
         is_needed_now = pid in order.savers or pid in left_to_trap.values()
         if order.savers and not (is_needed_now or roles.leads_to_saved_training(pid)):
             order.awaited.setdefault(pid, order.savers)
-    # Without esnode, the signal would end such a wrapper, so no working save needs it to run.
-    scripts = (pid for pid in order.wrappers if _is_unprepared_script(roles, pid, number))
-    return order._replace(scripts=frozenset(scripts))
-
-
-def _is_unprepared_script(roles: ProcessRoles, pid: int, number: int) -> bool:
-    """A launcher is none: `torchrun` serves the store through which its ranks agree."""
-    is_prepared = roles.catches(pid, number) or roles.ignores(pid, number)
-    return not (is_prepared or roles.runs_next_command(pid) or roles.is_launcher(pid))
+    return order
 
 
 def _order(

@@ -48,6 +48,8 @@ class StopSequence:
         """The processes at the start, parents first. Later ones are part of a clean-up."""
         self.savers: set[int] = set()
         self.suspended: set[int] = set()
+        self._launchers: set[int] = set()
+        """The suspended processes that are no shells."""
 
     @property
     def is_pending(self) -> bool:
@@ -83,6 +85,10 @@ class StopSequence:
         """Signal the processes below the savers now, in case a saver only waits for them."""
         self._release(self._helpers & self.deferred)
 
+    def continue_launchers(self) -> None:
+        """Let the suspended launchers run again, in case a saver only waits for them."""
+        self._send(self._among(self._launchers & self.deferred, is_reversed=True), signal.SIGCONT)
+
     def withdraw(self) -> None:
         """Let the job run on without further signals."""
         self._send(self._among(self.suspended, is_reversed=True), signal.SIGCONT)
@@ -95,21 +101,26 @@ class StopSequence:
     def _signal_in_order(self, processes: ProcessSet) -> None:
         if not processes:
             return
-        order = self._order_of(processes)
+        # Once its program has exited, a launcher with the shield would look like a saver itself.
+        order = self._order_of(self._among(processes.keys() - self._launchers))
         self._awaited |= order.awaited
         self._helpers = (self._helpers - processes.keys()) | order.helpers
         self.savers |= order.savers
         roles = ProcessRoles(processes, self._environments)
-        shells = shell_suspension.suspendable(roles, order.wrappers, order.savers)
-        suspended = self._among(order.scripts.union(shells))
+        wrappers = shell_suspension.suspendable(roles, order.wrappers, order.savers, self.number)
+        suspended = self._among(wrappers)
         self.suspended |= suspended.keys()
+        self._launchers |= {pid for pid in suspended if not roles.runs_next_command(pid)}
         shell_suspension.suspend(suspended, self._send)
         self._signal(self._among(processes.keys() - order.awaited.keys()), roles)
 
     def _signal(self, processes: ProcessSet, roles: ProcessRoles) -> None:
         for pid, ticks in processes.items():
+            number = roles.signal_to_stop(pid, self.number)
+            if pid in self._launchers and roles.catches(pid, self.number):
+                number = signal.SIGTERM  # its shield may spare it a warning, and it would continue
             # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
-            if not is_log_filter(pid) and (number := roles.signal_to_stop(pid, self.number)):
+            if number and not is_log_filter(pid):
                 self._send({pid: ticks}, number)
         if self._has_terminal:  # an interactive shell ignores SIGTERM, but not a logout
             self._send(self._among(filter(roles.is_interactive_shell, processes)), signal.SIGHUP)

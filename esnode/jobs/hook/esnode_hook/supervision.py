@@ -226,7 +226,7 @@ class Supervisor:
         )
         if shells is None:
             return [], True
-        shell_suspension.make_room_for_output(roles)
+        shell_suspension.make_room_for_output(roles, shells)
         shell_suspension.suspend({pid: processes[pid] for pid in shells}, process_tree.send_signal)
         return shells, False
 
