@@ -59,6 +59,8 @@ class HookStatus:
     is_first_rank: bool = True
     can_await_stop: bool = False
     """Whether the process can wait for its stop signal after a save. The hook of 0.12.0 cannot."""
+    is_in_call: bool = False
+    """The process has not left its training call. The hook of 0.13.0 does not report that."""
     is_alive: bool | None = None
     """Whether the process runs. Known only for a report."""
 
@@ -71,10 +73,10 @@ def read_status(checkpoint_folder: Path, job_id: str) -> HookStatus | None:
     return None
 
 
-def read_reports(folder: Path) -> dict[Path, HookStatus]:
+def read_reports(folder: Path, suffix: str = formats.REPORT_SUFFIX) -> dict[Path, HookStatus]:
     """Return the valid reports of a job's training processes. The job cannot replace `folder`."""
     reports = {}
-    for path in islice(folder.glob(f"*{formats.REPORT_SUFFIX}"), _REPORTS_MAX):
+    for path in islice(folder.glob(f"*{suffix}"), _REPORTS_MAX):
         with contextlib.suppress(OSError, ValueError):
             if report := _read_report(path):
                 reports[path] = report
@@ -135,6 +137,7 @@ def parse_status(content: bytes) -> HookStatus | None:
             verdict_reason=_text(fields.get("verdict_reason")),
             is_first_rank=fields.get("is_first_rank") is not False,
             can_await_stop=fields.get("can_await_stop") is True,
+            is_in_call=fields.get("is_in_call") is True,
         )
     except ValueError, RecursionError:
         return None

@@ -43,6 +43,7 @@ RESUME_UNKNOWN = "saved when it was last stopped; only --instrument can confirm 
 UNFINISHED_TRAINING = (
     "a training did not finish, and its checkpoint is kept; `esnode job resume` continues it"
 )
+KILLED_TRAINING = "a training was killed before it had finished; `esnode job resume` runs it again"
 NOT_STARTED = "the job had not started yet"
 START_RETRY_SECONDS = 10.0
 """Retry delay after a temporary start failure, and before one of a job's `retries`."""
@@ -88,6 +89,8 @@ class AttemptEnd:
     training: TrainingProgress | None = None
     has_unfinished_training: bool = False
     """The training hook has a checkpoint of a training that it did not see end."""
+    has_killed_training: bool = False
+    """One of the attempt's processes has vanished inside a training call."""
     warning: str = ""
     """Added to the reason of a job that has ended."""
     run_seconds: float | None = None
@@ -154,6 +157,8 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         reason = _joined(reason, end.gpu_fault)
     if result is Result.SUCCEEDED and end.has_unfinished_training:
         reason = _joined(reason, UNFINISHED_TRAINING)
+    if result is Result.FAILED and end.exit_code == 0 and end.has_killed_training:
+        reason = _joined(reason, KILLED_TRAINING)
     return Ended(
         job=job.id,
         epoch=job.epoch,
@@ -225,7 +230,9 @@ def _result(job: Job, end: AttemptEnd) -> Result | None:
         return Result.STOPPED if HELD_FOR_CHANGE in end.reason else Result.FAILED
     if end.is_own and end.exit_code == 0:
         has_lost_work = (end.has_oom_kill or job.has_oom_kill) and not end.may_survive_oom_kill
-        return Result.FAILED if has_lost_work else Result.SUCCEEDED  # even if a stop was requested
+        if has_lost_work or end.has_killed_training:
+            return Result.FAILED
+        return Result.SUCCEEDED  # even if a stop was requested
     if stop is not None and stop.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
         return None
     if stop is not None or end.is_time_up:

@@ -98,6 +98,8 @@ class AttemptStatus:
     """The job's wrapping shells are suspended, because it was asked to save for a stop."""
     has_unfinished_training: bool = False
     """The hook has a checkpoint of a training that it did not see end; set once it is over."""
+    has_killed_training: bool = False
+    """A process has vanished inside a training call; set once the attempt is over."""
     run_seconds: float | None = None
     """How long the attempt has been seen running. Suspends, clock steps and outages add nothing."""
     exited_unix_seconds: float | None = None

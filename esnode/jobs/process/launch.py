@@ -128,6 +128,8 @@ class SupervisorState:
     """Describes the processes that were stopped because the command had exited."""
     edit_note: str = ""
     """Names the kept files that changed while the job ran, or says that those are unknown."""
+    started_unix_seconds: float | None = None
+    """When the command was last started."""
 
 
 class StateUnreadable(Exception):
@@ -404,6 +406,7 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         is_proved_empty=bool(document["is_proved_empty"]),
         error=str(document.get("trouble", "")),
         ended_unix_seconds=float(document.get("ended_at") or 0) or None,
+        started_unix_seconds=_seconds(document.get("started_at")),
         started_monotonic_seconds=_seconds(document.get("started_monotonic_seconds")),
         written_monotonic_seconds=_seconds(document.get("written_monotonic_seconds")),
         written_unix_seconds=_seconds(document.get("written_at")),

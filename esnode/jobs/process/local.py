@@ -313,11 +313,13 @@ class LocalProcesses:
             checkpointer.refresh(state)
             outcome = checkpointer.outcome(state)
         is_over = state.phase == "ended" or not is_supervised
-        has_unfinished_training = False
+        has_unfinished_training = has_killed_training = False
         if is_over and saves and job.spec is not None and job.spec.is_instrumented:
             hook = launch.training_hook(job, folder)
             hook.put_back_state()
             has_unfinished_training = hook.has_unfinished_training()
+            restarted_unix_seconds = state.started_unix_seconds if state.restarts else None
+            has_killed_training = hook.has_killed_training(restarted_unix_seconds or 0.0)
         exited_unix_seconds = _last_seen_unix_seconds(folder, state) if is_over else None
         return AttemptStatus(
             is_supervised=is_supervised,
@@ -349,6 +351,7 @@ class LocalProcesses:
             save_failure="" if checkpointer is None else checkpointer.failure,
             holds_shells=checkpointer is not None and checkpointer.holds_shells,
             has_unfinished_training=has_unfinished_training,
+            has_killed_training=has_killed_training,
             run_seconds=_run_seconds(job, state, exited_unix_seconds),
             exited_unix_seconds=exited_unix_seconds,
             exited_monotonic_seconds=state.written_monotonic_seconds if is_over else None,

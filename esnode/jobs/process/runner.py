@@ -609,5 +609,6 @@ def end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> Att
         edit_note=status.edit_note,
         training=status.training,
         has_unfinished_training=status.has_unfinished_training,
+        has_killed_training=status.has_killed_training,
         exited_monotonic_seconds=status.exited_monotonic_seconds,
     )

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from esnode.jobs.hook.esnode_hook import state_folder
 from esnode.jobs.hook.esnode_hook.environment import hook_environment
-from esnode.jobs.hook.esnode_hook.formats import PLAIN_LOOP
+from esnode.jobs.hook.esnode_hook.formats import KILLED_SUFFIX, PLAIN_LOOP
 from esnode.jobs.hook.esnode_hook.hash_seed import should_set_hash_seed
 from esnode.jobs.hook.esnode_hook.record_fields import has_unfinished_training
 from esnode.jobs.hook.esnode_hook.request_file import write_request
@@ -102,13 +102,25 @@ class TrainingHook:
         return {int(name) for name in names if name.isdecimal()}
 
     def forget_dead_trainings(self) -> None:
-        """Drop the reports of processes that crashed earlier: a stop does not lose their work."""
+        """Set aside the reports of processes that crashed earlier, whose work no stop loses."""
         reports = read_reports(self._folder / REPORT_FOLDER)
         if any(report.is_alive for report in reports.values()):
             for path, report in reports.items():
                 if report.state == "training" and not report.is_alive:
                     with contextlib.suppress(OSError):
-                        path.unlink()
+                        path.rename(path.with_suffix(KILLED_SUFFIX))
+
+    def has_killed_training(self, since_unix_seconds: float) -> bool:
+        """Return whether a process has vanished inside a training call, once the attempt is over.
+
+        A restart of the command repeats the work, so pass the time of its last start.
+        """
+        folder = self._folder / REPORT_FOLDER
+        for path, report in (read_reports(folder) | read_reports(folder, KILLED_SUFFIX)).items():
+            with contextlib.suppress(OSError):
+                if report.is_in_call and path.lstat().st_mtime >= since_unix_seconds:
+                    return True
+        return False
 
     def put_back_state(self) -> None:
         """Move the hook's files into the checkpoint directory, once the attempt has ended."""

@@ -445,7 +445,41 @@ def test_checkpoint_is_needed_until_the_training_ends(job, script):
     job.stopped_after("step 2", script)
     job.killed_after("step 5", script)
     assert has_unfinished_training(job.folder / "out", job.id)
+    assert calls_in_progress(job) == [True]
 
     assert "resumed at step" in job.start(script).finish().output
 
     assert not has_unfinished_training(job.folder / "out", job.id)
+    assert calls_in_progress(job) == [False]
+
+
+def calls_in_progress(job):
+    return [report.is_in_call for report in read_reports(job.report_folder).values()]
+
+
+STUDY = """
+import os, runpy, sys
+from torch.optim.optimizer import register_optimizer_step_post_hook
+
+def prune(*_):
+    raise {error}
+
+register_optimizer_step_post_hook(prune)
+sys.path.insert(0, os.path.dirname({script!r}))
+try:
+    runpy.run_path({script!r}, run_name="__main__")
+except {error}:
+    print("pruned", flush=True)
+    os._exit(0)
+"""
+
+
+@pytest.mark.parametrize("error", ["ValueError", "SystemExit"])
+@pytest.mark.parametrize("script", [LIGHTNING_CASES, TRAINER_CASES])
+def test_pruned_trial_is_no_killed_training(job, script, error):
+    study = job.folder / "study.py"
+    study.write_text(STUDY.format(script=str(script), error=error))
+
+    assert "pruned" in job.start(study).finish().output
+
+    assert calls_in_progress(job) == [False]

@@ -19,6 +19,8 @@ BEGAN_FILE = "began.json"
 RECORD_FILE = "resume.json"
 LIGHTNING_FILE = "last.ckpt"
 REPORT_SUFFIX = ".report"
+KILLED_SUFFIX = ".killed"
+"""Of a dead process's report that the agent has set aside before a request."""
 WARNINGS_MAX = 6
 TEXT_CHARACTERS_MAX = 300
 

@@ -23,6 +23,7 @@ from . import (
     environment,
     formats,
     job_notes,
+    process_reports,
     resume_arguments,
     state_folder,
 )
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 
     from .settings import Settings
 
+_EXIT_KILLED_TRAINING = 1
 _EXIT_NOT_EXECUTABLE = 126
 _EXIT_NOT_FOUND = 127
 _SIGNAL_CODE_BASE = 128
@@ -120,6 +122,9 @@ def _run(command: list[str], variables: dict[str, str], folder: Path, words: lis
         return ending.exit_code
     progress.record_start()
     exit_code = _exit_code(ending, settings, progress)
+    if exit_code == 0 and process_reports.has_killed_training(process_reports.read_reports(folder)):
+        log("the command exited with 0, but a training was killed; any checkpoint of it is kept")
+        exit_code = _EXIT_KILLED_TRAINING
     if exit_code == 0:
         cleanup.after_success(settings, is_whole_job=not is_slurm)
     else:

@@ -3,22 +3,32 @@
 The script calls `checkpoint_if_requested` before each step, passes its own save function, and loads
 its own checkpoint when it restarts. The *responder* polls for esnode's requests; its `guard()`
 catches any error of the hook, so that training continues.
+
+The hook cannot see such a loop end, so the training lasts until its process exits.
 """
 
 from __future__ import annotations
 
 import atexit
+import contextlib
 import functools
-from typing import TYPE_CHECKING
+import os
+import sys
+import traceback
+from typing import TYPE_CHECKING, NoReturn
 
+from . import process_reports
 from .formats import PLAIN_LOOP
 from .messages import describe
 from .ranks import distributed_size
 from .responder import Responder, report_unsupported
 from .settings import read_settings
+from .user_code import is_user_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+_POOLS = ("multiprocessing.pool", "multiprocess.pool", "concurrent.futures.process")
 
 
 class _Loop:
@@ -36,7 +46,9 @@ def before_step(step: int, save: Callable[[], object]) -> None:
         step = int(step)
         if not loop.has_started:
             loop.has_started = True
-            loop.responder.start(step, has_resumed=step > 0, saved_at_unix_seconds=None)
+            loop.responder.start(
+                step, has_resumed=step > 0, saved_at_unix_seconds=None, sees_end=not _is_worker()
+            )
         loop.responder.poll(step, save)
 
 
@@ -51,4 +63,33 @@ def _attach() -> _Loop | None:
         report_unsupported(settings, PLAIN_LOOP, describe(error))
         return None
     atexit.register(responder.close)
+    _report_direct_exit(responder)
     return _Loop(responder)
+
+
+def _is_worker() -> bool:
+    """Return whether a library may kill this process after its task, as a pool or Ray does."""
+    script = getattr(sys.modules.get("__main__"), "__file__", None)
+    if script is not None and not is_user_file(script):
+        return True
+    modules = {
+        frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(sys._getframe())
+    }
+    return not modules.isdisjoint(_POOLS)
+
+
+def _report_direct_exit(responder: Responder) -> None:
+    """`os._exit` skips `atexit`. Scripts call it to avoid a hang, as does `multiprocessing`."""
+    exit_directly = os._exit
+    pid = os.getpid()
+
+    def report_and_exit(status: int) -> NoReturn:
+        # This may run in a signal handler, so it must not wait for the status's lock.
+        folder = responder.settings.report_folder
+        if os.getpid() == pid and folder is not None and responder.status.fields.get("is_in_call"):
+            responder.status.fields["is_in_call"] = False
+            with contextlib.suppress(Exception):
+                process_reports.write_report(folder, responder.status.fields)
+        exit_directly(status)
+
+    vars(os)["_exit"] = report_and_exit

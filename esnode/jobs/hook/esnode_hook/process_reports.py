@@ -8,21 +8,32 @@ process *answers* in its report: a JSON file with the ID of the last request tha
 A report has a fixed size and is overwritten in place, so a full disk cannot prevent an answer.
 Its process holds a POSIX lock on it, which the kernel releases at exit and no child inherits. A
 process that waits for its stop signal after a save releases the lock too.
+
+`is_in_call` is true until the process leaves its training call in any way. So a report that has it
+without a lock is that of a *killed* training, whatever exit code a script has made of that.
 """
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import json
 import os
+import sys
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .formats import REPORT_SUFFIX
+from .files import read_regular_file
+from .formats import KILLED_SUFFIX, REPORT_SUFFIX
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 REPORT_BYTES = 8192
+_ENVIRONMENT_BYTES_MAX = 1 << 21
+_CHANGED_BY_A_RESTART = (
+    b"_=", b"MASTER_", b"TORCHELASTIC_", b"TORCH_", b"OMPI_", b"PMI", b"PRTE_", b"SLURM_",
+)  # fmt: skip
+"""The beginnings of the variables that a launcher sets anew each time that it starts a rank."""
 
 _descriptors: dict[str, int] = {}
 """By the name of the report. Closing any descriptor of a file would release its lock."""
@@ -49,7 +60,7 @@ def write_report(folder: Path, fields: dict[str, Any]) -> None:
 
     name = _own_name()
     if name not in _descriptors:
-        _remove_finished(folder)
+        _remove_obsolete(folder, fields.get("command"))
         descriptor = os.open(folder / name, os.O_RDWR | os.O_CREAT, 0o644)
         fcntl.lockf(descriptor, fcntl.LOCK_EX)
         _descriptors[name] = descriptor
@@ -73,10 +84,10 @@ def is_locked(descriptor: int) -> bool:
     return False
 
 
-def read_reports(folder: Path | None) -> list[Report]:
+def read_reports(folder: Path | None, suffix: str = REPORT_SUFFIX) -> list[Report]:
     """Return the reports of the other processes."""
     reports = []
-    for path in () if folder is None else folder.glob(f"*{REPORT_SUFFIX}"):
+    for path in () if folder is None else folder.glob(f"*{suffix}"):
         if path.name == _own_name():
             continue
         with contextlib.suppress(OSError), path.open("rb") as file:
@@ -104,12 +115,30 @@ def has_failure(reports: list[Report], request_id: str) -> bool:
     return any(report.fields.get("failed_request") == request_id for report in reports)
 
 
+def has_killed_training(reports: list[Report]) -> bool:
+    """Return whether a process has vanished inside a training call."""
+    return any(report.fields.get("is_in_call") and not report.is_alive for report in reports)
+
+
+def command_digest() -> str:
+    """Return a text that this process shares with a repetition of its command, as in a retry."""
+    variables = read_regular_file("/proc/self/environ", _ENVIRONMENT_BYTES_MAX).split(b"\0")
+    lasting = sorted(one for one in variables if not one.startswith(_CHANGED_BY_A_RESTART))
+    command = os.path.realpath("/proc/self/cwd"), getattr(sys, "argv", None), lasting
+    return hashlib.sha256(ascii(command).encode()).hexdigest()[:32]
+
+
 def _own_name() -> str:
     return f"{os.getpid()}{REPORT_SUFFIX}"
 
 
-def _remove_finished(folder: Path) -> None:
-    """Keep a job that runs thousands of scripts from leaving a report for each."""
-    for report in read_reports(folder):
-        if not report.is_alive and report.state == "between" and not report.fields["resumed_step"]:
+def _remove_obsolete(folder: Path, command: str | None) -> None:
+    """Remove the reports of finished trainings, and of killed ones that this process repeats.
+
+    A job that runs thousands of scripts would otherwise leave a report for each.
+    """
+    for report in (*read_reports(folder), *read_reports(folder, KILLED_SUFFIX)):
+        is_finished = report.state == "between" and not report.fields["resumed_step"]
+        is_repeated = report.fields.get("is_in_call") and report.fields.get("command") == command
+        if not report.is_alive and (is_finished or is_repeated):
             report.path.unlink(missing_ok=True)

@@ -75,8 +75,18 @@ class Responder:
             log(f"the training hook stands aside: {reason}")
             self._deactivate(state="unsupported", reason=reason)
 
-    def start(self, step: int, *, has_resumed: bool, saved_at_unix_seconds: float | None) -> None:
-        """Report that training starts, or resumes from a checkpoint of that time, at `step`."""
+    def start(
+        self,
+        step: int,
+        *,
+        has_resumed: bool,
+        saved_at_unix_seconds: float | None,
+        sees_end: bool = True,
+    ) -> None:
+        """Report that training starts, or resumes from a checkpoint of that time, at `step`.
+
+        `sees_end` promises a call of `close`, unless the process is killed while it trains.
+        """
         self.status.step = step
         if has_resumed:
             self.status.fields.update(
@@ -85,7 +95,7 @@ class Responder:
             self._log(f"resumed at step {step}")
         elif self.status.fields["saved_step"] is not None:
             self.status.fields["saved_step"] = step  # the end of the previous run was saved
-        self.status.update(state="training")
+        self.status.update(state="training", is_in_call=sees_end)
         self.status.follow_steps()
         # A shell script may have continued with its next command, although the job is stopping.
         if self._has_joined and any(self.ranks.gather(self._is_job_stopping())):
@@ -151,11 +161,13 @@ class Responder:
         self.status.update(reason=reason, failed_request=request and request.id)
 
     def close(self) -> None:
-        """Report that training has ended."""
+        """Report that the training call was left, also if by an exception."""
         if self.is_active:
-            self._deactivate(state="between")
+            self._deactivate(state="between", is_in_call=False)
+        elif self.status.fields.get("is_in_call"):  # the hook stood aside during the call
+            self.status.update(is_in_call=False)
 
-    def _deactivate(self, **fields: str) -> None:
+    def _deactivate(self, **fields: object) -> None:
         self.is_active = False
         self.status.close()
         self.status.update(**fields)
@@ -190,7 +202,7 @@ class Responder:
         with contextlib.suppress(Exception):
             self.before_exit()
         self.status.close()
-        self.status.update(state="exited", reason=None)
+        self.status.update(state="exited", reason=None, is_in_call=False)
         if self.ranks.is_first and self._is_last_to_save():
             state_folder.put_back(self.settings.checkpoint_folder, self.settings.job_id)
         with contextlib.suppress(Exception):

@@ -54,6 +54,8 @@ class StatusFile:
             sets_hash_seed=settings.sets_hash_seed,
             can_await_stop=saved_training.CAN_WAIT,
         )
+        if "command" not in self.fields:
+            self.fields["command"] = process_reports.command_digest()
         # Only the first rank reads the job's folder here. The folder may not exist yet, and another
         # rank's NFS client would cache that it is missing.
         self.fields.setdefault("warnings", job_notes.warnings(settings) if is_first_rank else [])
