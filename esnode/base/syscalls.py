@@ -51,6 +51,12 @@ def fixed_size_memfd(name: str, size_bytes: int) -> int:
     return descriptor
 
 
+def release_free_memory() -> None:
+    """Return the heap's unused pages to the kernel. Only glibc keeps them, and has this call."""
+    if os.name == "posix" and (trim := getattr(_libc(), "malloc_trim", None)):
+        trim(0)
+
+
 def _libc() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)
 

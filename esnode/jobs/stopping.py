@@ -116,7 +116,9 @@ def stop_record(
 def _final_state(job: Job) -> str:
     if job.result is Result.SUCCEEDED:
         return "has succeeded"
-    return "failed too long ago" if job.result is Result.FAILED else "was cancelled"
+    if job.result is Result.FAILED:
+        return "failed too long ago, or had its files deleted,"
+    return "was cancelled"
 
 
 def resume_record(

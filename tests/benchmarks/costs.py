@@ -3,6 +3,7 @@
 - `commands` runs every reading command and page against two agents, with 10 and with 3,000 ended
   jobs. A figure is the CPU time of the command plus the agent's, as a median. It needs `nvitop`.
 - `memory` is the resident memory of an agent with 10,000 ended jobs of 55 variables each.
+- `idle` is the CPU time of an idle agent with 1,000 and with 10,000 such jobs.
 - `processes` is the CPU time of an agent with 8 jobs, beside 500 more processes and without. Run it
   as an ordinary user, because only an agent without cgroups has to search for its jobs' processes.
 - `gap` is the wall time for which a GPU idles between jobs of 8 s. Slurm's side needs root.
@@ -49,6 +50,8 @@ COMMANDS = (
 )  # fmt: skip
 PAGES = ("/", "/?view=jobs", "/?view=gpus", "/?view=usage", "/status", "/metrics", "/v1/jobs")
 MEMORY_JOBS = 10_000
+IDLE_HISTORIES = (1000, MEMORY_JOBS)
+IDLE_SECONDS = 2 * POLL_SECONDS
 VARIABLES = {f"VARIABLE_NUMBER_{number}": f"/opt/value/{number:040}" for number in range(55)}
 GAP_JOBS = 4
 GAP_SCRIPT = "date +%s.%N >> {times}; sleep 8; date +%s.%N >> {times}"
@@ -79,6 +82,15 @@ def write_history(state_folder, count, *, result=Result.SUCCEEDED, environment=N
     log = RecordLog(journal.path, KIND, "")
     log.load(may_lose_records=False)
     log.append(list(map(encode_record, records)))
+
+
+def write_logs(state_folder):
+    """Give each job of the journal its folder, with a log of 10 kB."""
+    journal = JobJournal(state_folder, unix_seconds)
+    journal.load()
+    for job in journal.table:
+        (journal.folder / job.id).mkdir()
+        (journal.folder / job.id / "output.log").write_text("step\n" * 2000)
 
 
 @contextmanager
@@ -161,6 +173,31 @@ def memory(folder):
             print(f"jobs that {result}: {idle:.0f} MiB; after listing them {listed:.0f} MiB")
 
 
+def idle(folder):
+    """Run both agents at once, so that other load affects them alike."""
+    for result in (Result.SUCCEEDED, Result.FAILED):
+        with ExitStack() as stack:
+            agents = []
+            for count in IDLE_HISTORIES:
+                own = folder / f"{result}{count}"
+                write_history(own / "agent-state", count, result=result, environment=VARIABLES)
+                write_logs(own / "agent-state")
+                agents.append(stack.enter_context(agent_in(own, *FLAGS)))
+                command_seconds(agents[-1], f"cluster init lab --name n1 --operator-dir {own}/key")
+            time.sleep(2 * POLL_SECONDS + 20)  # the retention's first passes examine every job
+            before = list(map(agent_seconds, agents))
+            time.sleep(IDLE_SECONDS)
+            few, many = (
+                (agent_seconds(agent) - seconds) / IDLE_SECONDS
+                for agent, seconds in zip(agents, before, strict=True)
+            )
+            print(
+                f"jobs that {result}: {few:.2%} and {many:.2%} of a core, ratio {many / few:.2f}; "
+                f"{agents[-1].resident_mib():.0f} MiB",
+                flush=True,
+            )
+
+
 def processes(folder):
     def cpu_ratio():
         before = psutil.Process(agent.pid).cpu_times()
@@ -203,7 +240,7 @@ def gap(folder):
 
 
 def main():
-    parts = {part.__name__: part for part in (commands, memory, processes, gap)}
+    parts = {part.__name__: part for part in (commands, memory, idle, processes, gap)}
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.costs")
     parser.add_argument("parts", nargs="+", choices=parts)
     print(machine_line())

@@ -22,6 +22,7 @@ from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.process import resource_limits
+from esnode.model.job_states import LIVE_PHASES
 from esnode.model.readings.host import FilesystemReading
 from esnode.model.readings.snapshot import Snapshot
 
@@ -86,21 +87,22 @@ class ResourceMonitor:
         """Check all resources until cancelled."""
         while True:
             jobs = tuple(self._work.job_table)
-            pids = {job.id: self._work.pids_of(job.id) for job in jobs if job.is_live}
+            live = self._work.job_table.held(*LIVE_PHASES)
+            pids = {job.id: self._work.pids_of(job.id) for job in live}
             messages = await trio.to_thread.run_sync(
                 self._check,
                 jobs,
+                live,
                 pids,
                 trio.current_time(),
                 abandon_on_cancel=True,
                 limiter=self._limiter,
             )
-            self._messages = messages | await self._check_working_disks(jobs)
+            self._messages = messages | await self._check_working_disks(live)
             await next_snapshot(POLL_SECONDS)
 
-    async def _check_working_disks(self, jobs: Sequence[Job]) -> dict[str, str]:
+    async def _check_working_disks(self, live: Sequence[Job]) -> dict[str, str]:
         """Use telemetry's readings, and measure no job: a walk of a file server is too costly."""
-        live = [job for job in jobs if job.is_live]
         filesystems = self._filesystems if live else ()
         shortages = {
             reading.mount: text for reading in filesystems if (text := self._shortage(reading))
@@ -128,9 +130,12 @@ class ResourceMonitor:
         return ""
 
     def _check(
-        self, jobs: Sequence[Job], pids: Mapping[JobId, Sequence[int]], now_seconds: float
+        self,
+        jobs: Sequence[Job],
+        live: Sequence[Job],
+        pids: Mapping[JobId, Sequence[int]],
+        now_seconds: float,
     ) -> dict[str, str]:
-        live = [job for job in jobs if job.is_live]
         messages = self._check_disk(jobs, now_seconds)
         # A node that has no jobs and enough space needs no reserve.
         if (jobs or messages) and (reserve := reserve_of(self._state_folder)):

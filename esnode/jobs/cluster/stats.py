@@ -6,7 +6,6 @@ migration, a *turn* is a job event such as a start, a *place* is a reservation f
 and *other* work is GPU work that esnode does not manage.
 """
 
-from collections import Counter
 from collections.abc import Iterator
 
 from cluster.base.rows import printable
@@ -41,7 +40,7 @@ def count_for_rack(workloads: WorkloadManager, moves: ClusterJobService) -> JobC
 
 def count_jobs(workloads: WorkloadManager, moves: ClusterJobService) -> JobStats:
     """Collect job and migration metrics."""
-    counts = Counter(job.phase for job in workloads.job_table)
+    counts = {phase: len(workloads.job_table.held(phase)) for phase in STATES}
 
     # After an error of the workload manager, the counts are reported as unknown and not as zero.
     is_known = not workloads.error

@@ -6,6 +6,7 @@ inconsistent or newer-format journal is left untouched, and no job starts. A rec
 kind only makes its own job unreadable.
 """
 
+import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
@@ -13,6 +14,7 @@ from pathlib import Path
 import trio
 
 from cluster.base.durable import RecordLog, StorageError
+from esnode.base.syscalls import release_free_memory
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
 from esnode.jobs.model.records import AnyRecord, BadRecord, encode_record
@@ -58,6 +60,11 @@ class JobJournal:
         Raises:
             JournalUnusable: no job may be started.
         """
+        warning = self._replay()
+        release_free_memory()  # the records of 10,000 jobs take 100 MiB while they are read
+        return warning
+
+    def _replay(self) -> str:
         try:
             self.folder.mkdir(mode=0o711, exist_ok=True)
             if self.folder.stat().st_mode & 0o777 == 0o700:  # created under the service's umask
@@ -77,6 +84,11 @@ class JobJournal:
         if not stored.cut_bytes:
             return ""
         return f"{self.path}: truncated a damaged tail of {stored.cut_bytes} bytes, saved as .cut"
+
+    def remove_cut_tail(self) -> None:
+        """Delete the saved tail of a crash (blocking), because it may have a job's variables."""
+        with contextlib.suppress(OSError):
+            self.path.with_name(f"{NAME}.cut").unlink(missing_ok=True)
 
     async def add(self, *records: AnyRecord) -> None:
         """Persist records together, then apply them. The write is shielded from cancellation.
@@ -148,9 +160,13 @@ class JobJournal:
         snapshots = (encode_record(snapshot_of(job, now)) for job in jobs)
         data = chain(snapshots, (record for _, record in unreadable.records))
         with trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
+            await trio.to_thread.run_sync(self._replace_file, data, limiter=self._thread)
         self.unreadable = unreadable
         for job in changed.values():
             self.table.put(job)
         self.table.has_dropped_variables = False
         self._records_count = len(jobs)
+
+    def _replace_file(self, data: Iterable[bytes]) -> None:
+        self._file.replace(data)
+        release_free_memory()

@@ -22,6 +22,7 @@ from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import JobExpired
 from esnode.jobs.model.retention import RetentionClock, expiry_records, is_finished
 from esnode.jobs.process.ended_folders import clear_launch_files, jobs_with_files
+from esnode.jobs.process.ended_logs import EndedLogs
 
 PURGE_SECONDS = 3600.0
 """The shortest time between two rewrites of the journal that only remove variables."""
@@ -47,25 +48,47 @@ async def run_retention(
     expiry.advance(trio.current_time(), now)
     cleared: set[tuple[JobId, int]] = set()
     purged_at = -inf
+    cut_tail_due_at = trio.current_time() + PURGE_SECONDS  # an operator may want to examine it
+    logs = EndedLogs(journal.folder)
+    finished: dict[JobId, Job] = {}
+    revision = cleared_revision = None
     while True:
         await trio.sleep(POLL_SECONDS)
         now = unix_clock()
-        finished = [job.id for job in journal.table if is_finished(job)]
+        # An idle agent may hold 10,000 finished jobs, so they are examined only after a change.
+        if revision != journal.table.revision:
+            revision = journal.table.revision
+            finished = {job.id: job for job in journal.table if is_finished(job)}
+            await _in_thread(logs.measure, finished.values())
         clock = clock.at(now, finished, expiry.advance(trio.current_time(), now))
         if clock.total_seconds - stored.total_seconds > KEEP_SECONDS:
             stored = clock
             await _in_thread(_write, path, clock)
-        due = [record for record in expiry_records(journal.table, clock) if record.job not in busy]
+        due = [one for one in expiry_records(journal.table, clock) if one.job not in busy]
         expired = await _expire(journal, due) if due else set()
+        if expired:
+            await _in_thread(logs.delete_expired, expired)
+        if logs.has_any:
+            await _in_thread(
+                logs.delete_excess, clock, lambda job: journal.table.get(job.id) is job
+            )
+        if trio.current_time() >= cut_tail_due_at:
+            cut_tail_due_at = inf
+            await _in_thread(journal.remove_cut_tail)
         if trio.current_time() - purged_at >= PURGE_SECONDS and await journal.purge():
             purged_at = trio.current_time()
 
+        if cleared_revision == journal.table.revision:
+            continue
+        present_revision = journal.table.revision
         # The epoch counts, because a job that has left can come back and start again.
         over = {(job.id, job.epoch) for job in journal.table if job.is_over_for_good}
         cleared &= over
         if uncleared := {job for job, _ in over - cleared if job not in busy} | expired:
             done = await _in_thread(clear_launch_files, journal.folder, uncleared)
             cleared |= {(job, epoch) for job, epoch in over if job in done}
+        if len(cleared) == len(over):
+            cleared_revision = present_revision
 
 
 async def _expire(journal: JobJournal, due: Sequence[JobExpired]) -> set[JobId]:

@@ -39,6 +39,19 @@ def test_values_are_shown_only_on_request_and_only_while_the_job_can_start(agent
     assert "deleted, because the job cannot start again" in job_command(agent, "show", job)
 
 
+@pytest.mark.parametrize("more", ["", "checkpoint: {class: app}\n"])
+def test_deleting_a_failed_job_s_files_deletes_its_variables(agent, more):
+    job = submit(agent, "false", f"{more}environment: {{SLACK_URL: {SECRET}}}\n")
+    wait_for(agent, job, "failed")
+    assert SECRET in job_command(agent, "show", "--json", "--with-values", job)
+
+    job_command(agent, "cancel", "--delete-files", job)
+
+    assert SECRET not in job_command(agent, "show", "--json", "--with-values", job)
+    assert SECRET.encode() not in (agent.state_dir / "jobs/journal.log").read_bytes()
+    assert "had its files deleted" in job_command(agent, "resume", "--restart", job, code=1)
+
+
 def test_repeated_submission_is_compared_by_the_digest(agent):
     def post(value):
         spec = {"name": "once", "command": ["true"], "environment": {"SLACK_URL": value}}

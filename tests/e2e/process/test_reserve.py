@@ -121,22 +121,24 @@ def test_deleting_files_cancels_a_running_job_and_a_resume_must_start_over(tmp_p
     with running_agent(tmp_path, "--hardware=simulated:h100x1") as agent:
         try:
             running = submit(agent, "echo result > file; sleep 600")
-            failed = submit(agent, "exit 1", "checkpoint: {class: app}")
+            stopped = submit(agent, "sleep 600", "checkpoint: {class: app}")
             wait_for(agent, running, "running")
-            wait_for(agent, failed, "failed")
+            wait_for(agent, stopped, "running")
+            job_command(agent, "stop", stopped)
+            wait_for(agent, stopped, "stopped")
 
-            assert f"jobs/{failed}/work" in job_command(agent, "show", failed)
-            assert "deleted" not in job_command(agent, "logs", failed)
+            assert f"jobs/{stopped}/work" in job_command(agent, "show", stopped)
+            assert "deleted" not in job_command(agent, "logs", stopped)
 
-            printed = job_command(agent, "cancel", "--delete-files", running, failed)
+            printed = job_command(agent, "cancel", "--delete-files", running, stopped)
 
             assert printed.count("its files are deleted") == 2
             assert jobs(agent)[running]["state"] == "stopped"
             assert not list(agent.state_dir.glob("jobs/*/work"))
-            assert "directory   deleted, with the logs" in job_command(agent, "show", failed)
-            assert job_command(agent, "logs", "--tail=5", failed).count("logs were deleted") == 1
-            assert "including its checkpoint" in job_command(agent, "resume", failed, code=1)
-            job_command(agent, "resume", "--restart", failed)
+            assert "directory   deleted, with the logs" in job_command(agent, "show", stopped)
+            assert job_command(agent, "logs", "--tail=5", stopped).count("logs were deleted") == 1
+            assert "including its checkpoint" in job_command(agent, "resume", stopped, code=1)
+            job_command(agent, "resume", "--restart", stopped)
         finally:
             end_all(agent.state_dir)
 

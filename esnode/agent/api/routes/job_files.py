@@ -7,6 +7,7 @@ from pathlib import Path
 
 import trio
 
+from cluster.base.durable import StorageError
 from cluster.base.files import is_present
 from cluster.base.reserve import reserve_of
 from esnode.base.thread_pools import thread_pool
@@ -16,6 +17,7 @@ from esnode.jobs.migration.checkpoints.cleanup import remove_tree
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
+from esnode.jobs.model.records import Result
 from esnode.jobs.process import launch, output
 from esnode.jobs.process.adapters import AdapterFailed
 from esnode.jobs.process.start_records import read_start_record
@@ -45,12 +47,32 @@ class JobFiles:
         # Files that arrived with the job and are still staged would otherwise appear afterwards.
         with contextlib.suppress(AdapterFailed):
             await self._workloads.deps.cluster.restore_checkpoint(self._workloads.find(job_id))
-        with trio.move_on_after(WAIT_SECONDS):
+        with trio.move_on_after(WAIT_SECONDS) as waiting:
             await trio.to_thread.run_sync(
                 self._delete, job_id, abandon_on_cancel=True, limiter=self._limiter
             )
-            return True
-        return False
+        if waiting.cancelled_caught:
+            return False
+        await self._delete_variables(job_id)  # last, because the files may have filled the disk
+        return True
+
+    async def _delete_variables(self, job_id: JobId) -> None:
+        """Archive a job that has failed or succeeded. A stopped job waits for `job cancel`."""
+
+        def is_due(job: Job) -> bool:
+            return job.is_resumable and job.result in (Result.FAILED, Result.SUCCEEDED)
+
+        def archived() -> Job:
+            job = self._workloads.find(job_id)  # it may have been resumed meanwhile
+            return job.archived() if is_due(job) else job
+
+        if is_due(self._workloads.find(job_id)):
+            try:
+                await self._workloads.journal.rewrite_with(archived)
+            except StorageError as error:
+                raise JobRefused(
+                    f"The files of job {job_id} are deleted, but not its variables: {error}. Retry."
+                ) from None
 
     async def are_deleted(self, job: Job) -> bool:
         """Whether the job has run on this node, and its directory and logs are deleted since."""

@@ -17,7 +17,7 @@ stores the spec is a *holder*. A *witness* stores only the job's name, or only i
 
 import hashlib
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
 
@@ -138,6 +138,8 @@ class BackupSender:
     _closing: dict[JobId, _Closing] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)
     _finished: trio.Event = field(default_factory=trio.Event)
+    _wanted: tuple[object, Mapping[JobId, Job]] = (None, {})
+    """The job table's revision, and the jobs to back up at that revision."""
     _settled: dict[JobId, Job] = field(default_factory=dict)
     """The jobs that were not due while `_settled_peers` were present."""
     _settled_peers: frozenset[NodeId] = frozenset()
@@ -183,6 +185,8 @@ class BackupSender:
             return "", ""
         if not self.peers.has_others():
             return "", "the node has no peers"
+        if job.phase is Phase.ENDED and job.id not in self._jobs_to_back_up():
+            return "", f"the node has {backup_store.STOPPED_PER_NODE_MAX:,} newer failed jobs"
         if (sent := self._current(job)) is None:
             return "", BACKUP_PENDING
         return ("", sent.reason) if sent.holder is None else (self.peers.name_of(sent.holder), "")
@@ -243,11 +247,12 @@ class BackupSender:
     def _due_closings(self, present: frozenset[NodeId]) -> list[_Closing]:
         """Start closing the jobs that are over, and return the records to send now."""
         queued = {job.id for job in self.work.job_table.held(Phase.QUEUED)}
+        wanted = self._jobs_to_back_up() if self._sent else {}
         for job_id in [job_id for job_id in self._sent if job_id not in queued]:
             sent = self._sent[job_id]
             job = self.work.job_table.get(job_id)
             has_ended = job is not None and _has_ended(job)
-            if job is not None and stopped_state(job):
+            if job is not None and job_id in wanted and stopped_state(job):
                 if _describes(sent.announced or sent.backup, job):
                     continue
                 # Every earlier holder must learn of the stop, or a recovery could start the job.
@@ -353,10 +358,22 @@ class BackupSender:
                 if node in closing.holders or (closing.needs_witness and node == witness):
                     nursery.start_soon(send, node)
 
+    def _jobs_to_back_up(self) -> Mapping[JobId, Job]:
+        """Of the failed jobs that will expire anyway, choose only as many as a peer holds."""
+        table = self.work.job_table
+        if self._wanted[0] != (revision := (table, table.revision)):
+            jobs = {job.id: job for job in table if _needs_backup(job)}
+            expiring = [job for job in jobs.values() if not (job.is_held or job.awaits_resume)]
+            expiring.sort(key=lambda job: job.ended_unix_seconds or 0.0, reverse=True)
+            for job in expiring[backup_store.STOPPED_PER_NODE_MAX :]:
+                del jobs[job.id]
+            self._wanted = revision, jobs
+        return self._wanted[1]
+
     async def _send_batch(self) -> bool:
         """Send the most urgent backups; return whether there were any."""
-        jobs = list(self.work.job_table) if self.peers.has_others() else []
-        if not (self._sent or self._closing or any(map(_needs_backup, jobs))):
+        jobs = list(self._jobs_to_back_up().values()) if self.peers.has_others() else []
+        if not (self._sent or self._closing or jobs):
             self._settled = {}
             self._wake_waiters()
             return False
@@ -429,7 +446,7 @@ class BackupSender:
         for job in jobs:
             if self._settled.get(job.id) is job:  # a change replaces the object
                 continue
-            if _needs_backup(job) and self._is_due(job, present, remote):
+            if self._is_due(job, present, remote):
                 due.append(job)
             else:
                 self._settled[job.id] = job

@@ -1,20 +1,25 @@
 """An ended job is kept for a week of this node's running time, whatever the wall clock does."""
 
 import json
+import os
+import random
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from cluster.base.structs import replace
 from esnode.jobs.model import retention
+from esnode.jobs.model.ids import make_job_id
+from esnode.jobs.model.job import Owner
 from esnode.jobs.model.journal import JobJournal
 from esnode.jobs.model.records import Result, StopPurpose, decode_record, encode_record
-from esnode.jobs.model.retention import RetentionClock, expiry_records
+from esnode.jobs.model.retention import RetentionClock, expiry_records, jobs_to_lose_logs
 from esnode.jobs.model.state import JobTable
-from esnode.jobs.process import expiry
+from esnode.jobs.process import ended_logs, expiry
 from esnode.jobs.process.expiry import NAME, run_retention
 from esnode.jobs.stopping import StopRequest, stop_record
-from tests.support.builders.job_records import JOB, NOW, SPEC, ended, submitted
+from tests.support.builders.job_records import JOB, NOW, SPEC, ended, starting, submitted
 
 HOUR, DAY = 3600.0, 86_400.0
 
@@ -163,3 +168,119 @@ def test_cancelling_a_kept_job_starts_its_retention(first, result):
     assert JobTable(table.snapshot_records(NOW)).get(JOB).is_cancelled
     assert not expiry_records(table, first)
     assert expiry_records(table, after_hourly_checks(first, 30))
+
+
+def finished(uid, count, *, age=2 * HOUR, result=Result.SUCCEEDED, **fields):
+    """Return pairs of a finished job and its age."""
+    job = JobTable([submitted(), ended(result=result)]).get(JOB)
+    job = replace(job, owner=Owner(uid=uid, gid=uid), **fields)
+    return [(replace(job, id=f"{uid}-{result}-{age}-{one}"), age) for one in range(count)]
+
+
+def with_clock(pairs):
+    ended_at = {job.id: -age for job, age in pairs}
+    return [job for job, _ in pairs], RetentionClock(last_unix_seconds=NOW, ended_at=ended_at)
+
+
+def expired(*groups):
+    """Return how many jobs of each group expire."""
+    pairs = [pair for group in groups for pair in group]
+    ids = {record.job for record in expiry_records(*with_clock(pairs))}
+    return [sum(job.id in ids for job, _ in group) for group in groups]
+
+
+def test_ten_thousand_finished_jobs_are_kept():
+    assert expired(finished(1, 10_000)) == [0]
+    assert expired(finished(1, 10_001)) == [1]
+
+
+def test_sweep_expires_its_own_successes_and_then_its_failures(monkeypatch):
+    monkeypatch.setattr(retention, "ENDED_KEPT_MAX", 10)
+    others = finished(1, 3, age=6 * DAY)
+    failures = finished(2, 9, age=DAY, result=Result.FAILED)
+
+    assert expired(others, failures[:4], finished(2, 8)) == [0, 0, 5]
+    assert expired(others, failures, finished(2, 8)) == [0, 2, 8]
+    assert expired(finished(1, 8), finished(2, 12)) == [3, 7]
+
+
+@pytest.mark.parametrize("fields", [{"age": 60}, {"from_node": "ab", "is_settled": True}])
+def test_no_other_user_pays_for_jobs_that_may_not_expire_yet(monkeypatch, fields):
+    monkeypatch.setattr(retention, "ENDED_KEPT_MAX", 10)
+
+    assert expired(finished(1, 3, age=6 * DAY), finished(2, 50, **fields)) == [0, 0]
+
+
+def test_logs_of_the_user_with_the_most_bytes_go_first():
+    many, failure = finished(1, 5, age=DAY), finished(2, 1, age=DAY, result=Result.FAILED)
+    success = finished(2, 1)
+    sizes = {job.id: 10 for job, _ in many} | {job.id: 100 for job, _ in failure + success}
+    jobs, clock = with_clock(many + failure + success)
+
+    assert jobs_to_lose_logs(jobs, clock, sizes, disk_bytes=2500) == []
+    assert jobs_to_lose_logs(jobs, clock, sizes, disk_bytes=2000) == [success[0][0]]
+
+
+async def run_passes(journal, until):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run_retention, journal, lambda: NOW, {})
+        with trio.fail_after(60):
+            while not until():  # noqa: ASYNC110  # files announce no change
+                await trio.sleep(0.01)
+        nursery.cancel_scope.cancel()
+
+
+async def journal_with_logs(folder, count):
+    """Return a journal of finished jobs, and their folders from the oldest to the newest."""
+    journal = JobJournal(folder, lambda: NOW)
+    journal.load()
+    ids = [make_job_id(NOW + number, random.Random(number)) for number in range(count)]
+    for job in ids:
+        await journal.add(submitted(job), starting(job), ended(job))
+        (journal.folder / job).mkdir()
+        for name in ("output.log", "output.log.1"):
+            (journal.folder / job / name).write_text("x" * 5000)
+        os.utime(journal.folder / job, (NOW, NOW))
+    return journal, [journal.folder / job for job in ids]
+
+
+async def test_deleted_log_says_why_and_its_job_stays(tmp_path, monkeypatch):
+    monkeypatch.setattr(expiry, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(retention, "RECENT_SECONDS", -1.0)
+    disk = SimpleNamespace(f_blocks=150, f_frsize=1000)
+    monkeypatch.setattr(ended_logs.system, "statvfs", lambda path: disk)
+    journal, (older, newer) = await journal_with_logs(tmp_path, 2)
+
+    def is_replaced():
+        has_note = (older / "output.log").read_text() == ended_logs.DELETED_NOTE
+        return has_note and older.stat().st_mtime == NOW
+
+    await run_passes(journal, is_replaced)
+
+    assert (len(os.listdir(older)), len(os.listdir(newer)), len(journal.table)) == (1, 2, 2)
+
+
+async def test_logs_go_with_a_job_that_expires_early(tmp_path, monkeypatch):
+    monkeypatch.setattr(expiry, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(retention, "RECENT_SECONDS", -1.0)
+    monkeypatch.setattr(retention, "ENDED_KEPT_MAX", 1)
+    journal, (older, newer) = await journal_with_logs(tmp_path, 2)
+
+    await run_passes(journal, lambda: not os.listdir(older))
+
+    assert (len(os.listdir(newer)), len(journal.table)) == (2, 1)
+
+
+async def test_torn_record_is_deleted_with_its_variables(tmp_path, monkeypatch):
+    monkeypatch.setattr(expiry, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(expiry, "PURGE_SECONDS", 0.05)
+    journal, _ = await journal_with_logs(tmp_path, 1)
+    with journal.path.open("ab") as file:
+        file.write(b"HF_TOKEN=secret")
+    assert "damaged tail" in journal.load()
+    cut = journal.path.with_name("journal.log.cut")
+    assert b"secret" in cut.read_bytes()
+
+    await run_passes(journal, lambda: not cut.exists())
+
+    assert b"secret" not in journal.path.read_bytes()

@@ -82,8 +82,7 @@ class Node:
         self.recovery = RecoveryPlanner(store=self.store, admission=self)
 
     def put(self, job):
-        self.work.job_table._jobs[job.id] = job
-        self.work.job_table._by_phases.clear()
+        self.work.job_table.put(job)
 
     def own(self):
         return self.peer
@@ -489,7 +488,7 @@ async def test_stopped_job_has_a_backup_until_it_expires(
         assert holder.received + other.received == received
 
         del owner.work.job_table._jobs[JOB]
-        owner.work.job_table._by_phases.clear()
+        owner.work.job_table._note_change()
         await trio.sleep(10)
 
         assert await planned(other) == []
@@ -765,3 +764,21 @@ async def test_job_that_already_runs_on_a_peer_is_not_recovered(tmp_path, autoju
         other.put(job(epoch=2))
 
         assert await planned(holder) == []
+
+
+async def test_only_the_newest_failed_jobs_that_will_expire_have_a_backup(
+    tmp_path, autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(backup_store, "STOPPED_PER_NODE_MAX", 1)
+    failed = {"spec": replace(job().spec, checkpoint="none"), "result": Result.FAILED}
+    old = stopped(id="1" * 26, ended_unix_seconds=10.0, **failed)
+    new = stopped(ended_unix_seconds=20.0, **failed)
+    async with cluster(tmp_path) as (owner, holder, other):
+        for state in (old, new):
+            owner.put(state)
+            await trio.sleep(10)
+
+        assert owner.sender.status(new)[0]
+        assert owner.sender.status(old) == ("", "the node has 1 newer failed jobs")
+        for peer in (holder, other):
+            assert not any(one.is_unfinished for one in peer.store if one.job == old.id)
