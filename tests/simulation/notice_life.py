@@ -4,10 +4,13 @@ The scenarios run the real agents and commands on a virtual clock. Run this modu
 process, because it permanently replaces the clock, threads and network.
 """
 
+import contextlib
 import grp
 import os
 import re
+from pathlib import Path
 
+from simulations.life.cluster import Skip
 from tests.simulation.entry_point import run_and_exit
 from tests.simulation.wait_life import Lab
 
@@ -52,6 +55,36 @@ def sweep_is_one_message(lab):
     (message,) = messages(lab)
     assert re.match(r"8 jobs of \S+ ended on n1\. run-7 failed after ", message), message
     assert message.endswith("; 3 more succeeded"), message
+
+
+def sweep_on_several_nodes_sends_its_failure_and_one_summary(lab):
+    labels = [f"lr{number}" for number in range(5)]
+    Path("runs").write_text("".join(f"true {label}\n" for label in labels))
+    assert lab.run("n1", f"job submit {NOTIFY} --name lr --each runs").exit_code == 0
+    lab.life.loop.sleep(10)
+    nodes = set()
+
+    def is_running(label):
+        with contextlib.suppress(Skip):
+            return lab.life.process(label)
+
+    while labels:
+        assert messages(lab) == []
+        label = next(label for label in labels if is_running(label))
+        labels.remove(label)
+        server, process = lab.life.process(label)
+        nodes.add(server.name)
+        if label != "lr1":
+            server.hardware.finish(process)
+            continue
+        server.hardware.fail(process)
+        (message,) = messages(lab)
+        assert re.match(r"lr-2 of \S+ failed on ", message), message
+
+    (message,) = messages(lab)
+    assert re.fullmatch(r"Sweep lr of \S+ has ended. Of its 5 jobs, 4 succeeded, 1 failed", message)
+    assert len(nodes) > 1
+    assert messages(lab) == []
 
 
 def notice_survives_a_crash_and_an_outage_of_the_chat(lab):

@@ -1,7 +1,8 @@
 """Tells the operator's webhooks that a job with `notify` has ended.
 
 The journal says which jobs have ended, and a state file says which of those ends were delivered. So
-a notice survives a restart or a reboot. A crash during a delivery can repeat one.
+a notice survives a restart or a reboot. A crash during a delivery can repeat one. For the
+jobs of `--each`, see `sweep_notices`.
 """
 
 from collections import Counter
@@ -12,12 +13,20 @@ import msgspec
 import structlog
 import trio
 
+from esnode.agent.alerts.sweep_notices import (
+    SweepEnd,
+    is_left_to_summary,
+    own_sweeps,
+    sweep_end,
+    sweep_of_job,
+)
 from esnode.base.clock import unix_seconds
 from esnode.base.state_file import StateFile
 from esnode.base.text import counted, duration
 from esnode.control.alerts.delivery import Notification, Receiver
 from esnode.jobs.manager import WorkloadManager
-from esnode.jobs.model.job import Job
+from esnode.jobs.model.caller import Sweep
+from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.records import Result
 from esnode.model.job_states import OWNED_PHASES, Phase
 
@@ -25,7 +34,7 @@ log = structlog.get_logger("esnode.alerts")
 
 FILE_NAME = "job-notices.json"
 GATHER_SECONDS = 60.0
-"""A sweep's jobs end close together, so one message covers a user's ends of this period."""
+"""Jobs often end close together, so one message covers a user's ends of this period."""
 _BURST_COUNT = 6
 _REFILL_SECONDS = 3600.0
 """A user gets a burst of messages and then one an hour, so at most 30 a day. Notices share their
@@ -41,10 +50,13 @@ _VERBS = {
 }
 """In the order in which a message names several jobs."""
 
+_End = tuple[str, float]
+"""A job's ID and the time of its end, or a sweep's ID and 0."""
+
 
 class _Delivered(msgspec.Struct):
     ends: dict[str, float] = {}
-    """By job ID: the Unix time of the last end that every webhook has accepted."""
+    """By job or sweep ID: the Unix time of the last end that every webhook has accepted."""
     refilled_at: dict[str, float] = {}
     """By UID: the Unix time from which the user has a whole burst of messages again."""
 
@@ -54,7 +66,7 @@ def needs_notice(job: Job) -> bool:
     if job.spec is None or not job.spec.notifies or job.phase is not Phase.ENDED:
         return False
     if job.result is not Result.STOPPED:
-        return True
+        return not is_left_to_summary(job)
     # A forwarded request is recorded as "USER via NODE".
     requester = job.stop.by.partition(" via ")[0] if job.stop else None
     is_stopped_by_user = requester == job.owner.user
@@ -70,7 +82,7 @@ def latest_ends(jobs: Iterable[Job]) -> list[Job]:
 
 def notice_text(jobs: Sequence[Job], node: str) -> str:
     """Describe the ends of one user's jobs, without their commands, variables or output."""
-    user = _user_of(jobs[0])
+    user = _user_of(jobs[0].owner)
     if len(jobs) == 1:
         (job,) = jobs
         return f"{job.name} of {user} {_verb(job)} on {node}{_details(job)}"
@@ -81,8 +93,8 @@ def notice_text(jobs: Sequence[Job], node: str) -> str:
     return f"{counted(len(jobs), 'job')} of {user} ended on {node}. {'; '.join(parts)}"
 
 
-def _user_of(job: Job) -> str:
-    return job.owner.user or f"user {job.owner.uid}"
+def _user_of(owner: Owner) -> str:
+    return owner.user or f"user {owner.uid}"
 
 
 def _verb(job: Job) -> str:
@@ -122,9 +134,11 @@ class JobNotices:
         self._file = StateFile(state_folder / FILE_NAME, _Delivered)
         self._delivered: dict[str, float] = {}
         self._refilled_at: dict[str, float] = {}
-        self._due: dict[tuple[str, float], Job] = {}
-        """By job ID and time: the ends that some webhook has not accepted yet."""
-        self._accepted: dict[Receiver, set[tuple[str, float]]] = {hook: set() for hook in webhooks}
+        self._due: dict[_End, Job | SweepEnd] = {}
+        """The ends that some webhook has not accepted yet."""
+        self._followed: set[Sweep] = set()
+        """The sweeps that may still need a summary from this node."""
+        self._accepted: dict[Receiver, set[_End]] = {hook: set() for hook in webhooks}
         self._has_news = trio.Event()
 
     def job_changed(self, job: Job) -> None:
@@ -132,6 +146,9 @@ class JobNotices:
         end = job.id, job.ended_unix_seconds or 0.0
         if needs_notice(job) and self._delivered.get(job.id) != end[1]:
             self._due[end] = job
+            self._has_news.set()
+        if (sweep := sweep_of_job(job)) and sweep.id not in self._delivered:
+            self._followed.add(sweep)
             self._has_news.set()
 
     async def run(self) -> None:
@@ -142,14 +159,37 @@ class JobNotices:
         for job in self._work.job_table:
             self.job_changed(job)
         while True:
-            if not self._due:
+            if not (self._due or self._followed):
                 self._has_news = trio.Event()
                 await self._has_news.wait()
             await trio.sleep(GATHER_SECONDS)
+            await self._follow_sweeps()
             if ends := self._ends_to_send():
                 await self._send_ends(ends)
 
-    def _ends_to_send(self) -> dict[tuple[str, float], Job]:
+    async def _follow_sweeps(self) -> None:
+        """Queue the summary of each of this node's sweeps that has ended."""
+        followed, self._followed = self._followed, set()
+        sweeps = own_sweeps(self._work.job_table) if followed else {}
+        for sweep in followed & sweeps.keys():
+            members = sweeps[sweep]
+            if sweep.id in self._delivered:
+                continue
+            if (results := await self._results_of(members)) is None:
+                self._followed.add(sweep)
+            elif (end := sweep_end(sweep, members, results)).is_news:
+                self._due[sweep.id, 0.0] = end
+
+    async def _results_of(self, jobs: Sequence[Job]) -> list[str] | None:
+        """Return the known results of the jobs, on any node; None while one of them may go on."""
+        if any(job.is_held for job in jobs):
+            return None
+        here = [str(job.result) for job in jobs if job.phase is Phase.ENDED]
+        away = [job for job in jobs if job.phase is not Phase.ENDED]
+        elsewhere = await self._work.deps.cluster.results_elsewhere(away) if away else []
+        return None if elsewhere is None else here + elsewhere
+
+    def _ends_to_send(self) -> dict[_End, Job | SweepEnd]:
         """Return the due ends of the users who may get a message now. The others' ends gather."""
         now = unix_seconds()
         # The upper bound keeps a backward step of the clock from silencing a user.
@@ -160,6 +200,7 @@ class JobNotices:
         }
         unfinished = self._work.job_table.held(*OWNED_PHASES)
         expect_more = {job.owner.uid for job in unfinished if job.spec and job.spec.notifies}
+        expect_more -= {one.owner.uid for one in self._due.values() if isinstance(one, SweepEnd)}
 
         def may_notify(uid: int) -> bool:
             used_count = (self._refilled_at.get(str(uid), now) - now) / _REFILL_SECONDS
@@ -168,7 +209,7 @@ class JobNotices:
 
         return {end: job for end, job in self._due.items() if may_notify(job.owner.uid)}
 
-    async def _send_ends(self, ends: dict[tuple[str, float], Job]) -> None:
+    async def _send_ends(self, ends: dict[_End, Job | SweepEnd]) -> None:
         before = {webhook: set(accepted) for webhook, accepted in self._accepted.items()}
         async with trio.open_nursery() as nursery:
             for webhook in self._webhooks:
@@ -180,44 +221,52 @@ class JobNotices:
             self._refilled_at[uid] = self._refilled_at.get(uid, unix_seconds()) + _REFILL_SECONDS
         await self._record(set.intersection(*self._accepted.values()))
 
-    async def _deliver(self, webhook: Receiver, ends: dict[tuple[str, float], Job]) -> None:
-        by_user: dict[int, dict[tuple[str, float], Job]] = {}
+    async def _deliver(self, webhook: Receiver, ends: dict[_End, Job | SweepEnd]) -> None:
+        by_user: dict[int, dict[_End, Job | SweepEnd]] = {}
         for end, job in ends.items():
             if end not in self._accepted[webhook]:
                 by_user.setdefault(job.owner.uid, {})[end] = job
         groups = list(by_user.values())
         if not groups:
             return
-        notices = [self._notification(latest_ends(group.values())) for group in groups]
+        notices = [self._notification(list(group.values())) for group in groups]
         count, answer = await webhook.deliver_some(notices)
         self._accepted[webhook].update(end for group in groups[:count] for end in group)
         if answer.failure:
             log.warning("job_notices_not_delivered", detail=answer.failure)
 
-    async def _record(self, ends: Iterable[tuple[str, float]]) -> None:
+    async def _record(self, ends: Iterable[_End]) -> None:
         """Persist the delivered ends, and forget the jobs that have expired."""
         done = set(ends)
         self._delivered |= dict(sorted(done))
         known = {str(job.id) for job in self._work.job_table}
+        known |= {sweep.id for sweep in own_sweeps(self._work.job_table)}
         self._delivered = {job: at for job, at in self._delivered.items() if job in known}
         self._due = {
-            end: job for end, job in self._due.items() if end not in done and job.id in known
+            end: job for end, job in self._due.items() if end not in done and end[0] in known
         }
         for accepted in self._accepted.values():
             accepted &= self._due.keys()
         await self._file.save(_Delivered(self._delivered, self._refilled_at))
 
-    def _notification(self, jobs: Sequence[Job]) -> Notification:
+    def _notification(self, ends: Sequence[Job | SweepEnd]) -> Notification:
+        """Return one message for the ends of one user."""
         node = self._node_name()
+        user = _user_of(ends[0].owner)
+        jobs = latest_ends(end for end in ends if isinstance(end, Job))
+        sweeps = [end for end in ends if isinstance(end, SweepEnd)]
+        texts = [notice_text(jobs, node)] if jobs else []
+        texts += (sweep.text(user) for sweep in sweeps)
         has_failed = any(job.result is not Result.SUCCEEDED for job in jobs)
+        has_failed |= not all(sweep.has_succeeded for sweep in sweeps)
         return Notification(
             labels={
                 "alertname": "job-ended",
                 "severity": "warning" if has_failed else "info",
                 "node": node,
-                "user": _user_of(jobs[0]),
+                "user": user,
             },
-            summary=notice_text(jobs, node),
+            summary=". ".join(texts),
             description="see `esnode jobs --all`",
             started_unix_seconds=unix_seconds(),
             ended_unix_seconds=unix_seconds(),

@@ -87,3 +87,6 @@ class InCluster:
 
     async def first_unknown_job(self, job_ids: Sequence[str]) -> str:
         return await self._service.predecessors.first_unknown(job_ids)
+
+    async def results_elsewhere(self, jobs: Sequence[Job]) -> list[str] | None:
+        return await self._service.predecessors.results_elsewhere(jobs)

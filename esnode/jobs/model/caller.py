@@ -23,8 +23,11 @@ COMMAND_VARIABLES = (*FILE_VARIABLES, _SEVERAL_NODES, _OUTSIDE_SESSION)
 """These describe one command, and go when the job gets another."""
 UPDATES_VARIABLE = "JOB_UPDATES_FOR_ESNODE"
 """In the spec, so that every copy of a spec says whether it is superseded."""
+SWEEP_VARIABLE = "JOB_SWEEP_FOR_ESNODE"
+"""Only the jobs of `--each --notify` have it."""
 CALLER_VARIABLES = (
     _UMASK, _LIMITS, _DIRECTORY, _OWN_CHECKPOINT, *COMMAND_VARIABLES, UPDATES_VARIABLE,
+    SWEEP_VARIABLE,
 )  # fmt: skip
 FILES_MAX = 32
 _FILES_CHARACTERS_MAX = 4096
@@ -108,6 +111,24 @@ def update_count(environment: Iterable[tuple[str, str]]) -> int:
     """Return how often a job's spec was updated."""
     text = next((value for name, value in environment if name == UPDATES_VARIABLE), "")
     return int(text) if re.fullmatch("[0-9]{1,9}", text) else 0
+
+
+class Sweep(NamedTuple):
+    """The jobs that one command has submitted together."""
+
+    id: str
+    jobs_count: int
+
+    def __str__(self) -> str:
+        """Return the value of `SWEEP_VARIABLE`."""
+        return f"{self.id}:{self.jobs_count}"
+
+
+def sweep_of(environment: Iterable[tuple[str, str]]) -> Sweep | None:
+    """Return the sweep that a job's variables name."""
+    text = next((value for name, value in environment if name == SWEEP_VARIABLE), "")
+    match = re.fullmatch("([0-9a-f]{16}):([0-9]{1,9})", text)
+    return Sweep(match[1], int(match[2])) if match else None
 
 
 def _encode_files(files: Mapping[str, str]) -> str:

@@ -19,7 +19,8 @@ def code_with_arguments(command: Sequence[str], scripts: Mapping[str, str]) -> s
     """Join the command line and its scripts. `scripts` is by path, with callers first."""
     code = " ".join(command)
     for index, word in enumerate(command[:-1]):
-        if index and re.fullmatch("-[a-z]*c", word) and command[index - 1].endswith("sh"):
+        follows_shell = index and command[index - 1].endswith(("sh", "pipefail"))
+        if follows_shell and re.fullmatch("-[a-z]*c", word):
             inline = _substituted(command[index + 1], command[index + 3 :])
             code = "\n".join((" ".join(command[:index]), inline, " ".join(command[index + 2 :])))
             break

@@ -74,6 +74,9 @@ class ClusterSide(Protocol):
     async def confirm_stop(self, job: Job) -> bool:
         """Wait briefly for a peer to store that the job is stopped, and return whether one has."""
 
+    async def results_elsewhere(self, jobs: Sequence[Job]) -> list[str] | None:
+        """Return the known results of jobs that have left this node; None while one may go on."""
+
     # The checks of a submission
 
     async def peers_job_with_checkpoint(self, spec: JobSpec, owner: Owner) -> str:
@@ -143,6 +146,9 @@ class Standalone:
 
     async def peers_job_with_checkpoint(self, spec: JobSpec, owner: Owner) -> str:
         return ""
+
+    async def results_elsewhere(self, jobs: Sequence[Job]) -> list[str] | None:
+        return []
 
     async def first_unknown_job(self, job_ids: Sequence[str]) -> str:
         return job_ids[0]  # nothing would follow a predecessor for a job that waits

@@ -167,7 +167,7 @@ CHOSEN_AFTERWARDS = {
     "nohup, then a message": Case("RUN bash detached.sh; sleep 2", logged="still running"),
     "helper that a trap ends": Case("RUN bash cleans_up.sh"),
     "tee": Case("RUN bash logged.sh"),
-    "login shell with SBATCH lines": Case("RUN ./login.sh", advice="#SBATCH lines are ignored"),
+    "login shell with SBATCH lines": Case("RUN ./login.sh", advice="Slurm's variables are not set"),
     "staging in scratch": Case("SCRATCH=$PWD/scratch USER=$(id -un) RUN bash stages.sh"),
     "variable of an inner script": Case("PROJECT=p1 RUN bash outer.sh"),
     "server in an inner script": Case("RUN bash serve_all.sh", "fixed port", is_twice=True),

@@ -516,27 +516,12 @@ def _draft_of_file(file: str | None, given: SubmitOptions) -> Draft:
         document = document_of(read_spec(_text_of(file)))
     except SpecRefused as refused:
         if file.endswith((".sh", ".bash", ".sbatch", ".slurm", ".py")):
-            advice = f"to run the script, use `{_command_for_script(file, given)}`"
+            from esnode.cli.jobs.submit.sbatch import command_for_script
+
+            advice = f"to run the script, use `{command_for_script(file, given)}`"
             fail(f"{file}: not a job file; {advice}", code=EXIT_USAGE)
         fail(*(f"{file}: {line}" for line in refused.lines), code=EXIT_USAGE)
     return build_draft(document, given, file)
-
-
-def _command_for_script(file: str, given: SubmitOptions) -> str:
-    """Return the submission of a script, with the options of its `#SBATCH` lines and the user's."""
-    from esnode.cli.jobs.submit.command_files import script_texts
-    from esnode.cli.jobs.submit.sbatch import directives, equivalent_options
-
-    command = ["python" if file.endswith(".py") else "bash", file]
-    options = equivalent_options(directives(script_texts(command)))
-    if "--gpus" not in options and given["gpus"] is None:
-        options = ["--gpus", "1", *options]
-    return shlex.join(["esnode", "job", "submit", *options, *_typed_options(file), "--", *command])
-
-
-def _typed_options(file: str) -> list[str]:
-    words = sys.argv[sys.argv.index("submit") + 1 :] if "submit" in sys.argv else []
-    return [word for word in words if word != file]
 
 
 def _text_of(file: str) -> str:

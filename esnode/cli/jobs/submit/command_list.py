@@ -17,13 +17,13 @@ _TOKEN = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|(?<!\S)#.*|.""")
 _SHELL_CHARACTERS = frozenset("|&;<>()$`*?[{~")
 _SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`")
+_SOURCES_FILE = re.compile(r"(?:\w+=\S*\s+)*+(?:source|\.)\s")
 _SETS_UP_SHELL = re.compile(
     r"""(?:\w+=\S*\s*)*+
     (?: (?:export|declare|unset|set|shopt|alias|ulimit|umask|cd|pushd|popd)(?:\s.*)?
-      | (?:deactivate|workon)(?:\s.*)?
+      | (?:source|\.|deactivate|workon)(?:\s.*)?
       | (?:conda|mamba|micromamba|pyenv)\s+(?:de)?activate(?:\s.*)?
       | module\s+(?:load|add|unload|purge|use)(?:\s.*)?
-      | (?:source|\.)\s+(?:\S*/)?(?:activate|conda\.sh)(?:\s.*)?
     )?""",
     re.VERBOSE,
 )
@@ -72,7 +72,8 @@ def _parse(number: int, line: str) -> ListedCommand | None:
     _check_own_effect(number, tokens)
     has_expansion = any(token[0] == '"' and ("$" in token or "`" in token) for token in tokens)
     if has_expansion or _SHELL_START.match(text) or not _SHELL_CHARACTERS.isdisjoint(tokens):
-        return ListedCommand(number, ("bash", "-c", text), text)
+        # Without pipefail, `python train.py | tee log` succeeds although the training was killed.
+        return ListedCommand(number, ("bash", "-o", "pipefail", "-c", text), text)
     return ListedCommand(number, tuple(shlex.split(text)), "")
 
 
@@ -86,8 +87,14 @@ def _check_own_effect(number: int, tokens: Sequence[str]) -> None:
             f"line {number} ends with `&`, so its job would end at once and stop the program. "
             "Remove the `&`: the queue runs the jobs side by side"
         )
-    if all(_SETS_UP_SHELL.fullmatch(part.strip()) for part in re.split(r"&&|\|\||;", plain)):
+    parts = [part.strip() for part in re.split(r"&&|\|\||;", plain)]
+    if all(map(_SETS_UP_SHELL.fullmatch, parts)):
+        advice = (
+            "Run that line in your shell before you submit, or join it to each command with `&&`"
+        )
+        if any(map(_SOURCES_FILE.match, parts)):
+            advice += ". If the sourced file is itself a run, write `bash FILE`"
         raise BadDocument(
             f"line {number} only sets up a shell, and each line is a job with a shell of its own. "
-            "Run that line in your shell before you submit, or join it to each command with `&&`"
+            + advice
         )

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import math
+import secrets
 import shutil
 import subprocess
 import sys
@@ -31,7 +32,7 @@ from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.plans import open_operator
 from esnode.cli.shared.text import echo
-from esnode.jobs.model.caller import caller_process
+from esnode.jobs.model.caller import SWEEP_VARIABLE, Sweep, caller_process
 from esnode.jobs.model.conflicts import checkpoint_directory
 from esnode.jobs.model.program import default_name
 from esnode.jobs.model.spec import JobSpec
@@ -122,6 +123,10 @@ def _build_drafts(
     """Exit at the first invalid command. Print the notes, which most commands share, only once."""
     drafts = []
     notes: list[str] = []
+    shared: SubmitOptions = {**given, "is_sweep": True}
+    if given.get("notify") and len(commands) > 1:
+        sweep = Sweep(secrets.token_hex(8), len(commands))
+        shared["env"] = (*given.get("env", ()), f"{SWEEP_VARIABLE}={sweep}")
     for number, command in enumerate(commands, 1):
         where = f"{source}, line {command.line_number}"
         if problem := _syntax_error(command.shell_text):
@@ -130,7 +135,7 @@ def _build_drafts(
         try:
             with contextlib.redirect_stderr(printed):
                 drafts.append(
-                    draft_of_command(command.words, {**given, "name": f"{stem}-{number}"})
+                    draft_of_command(command.words, {**shared, "name": f"{stem}-{number}"})
                 )
         except SystemExit:
             _print_once([*printed.getvalue().splitlines(), f"That is {where}. {_NONE_SUBMITTED}"])

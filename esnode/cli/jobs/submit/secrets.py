@@ -24,6 +24,14 @@ _CREDENTIAL_NAME = re.compile(
 )
 """Settings such as `MAX_TOKEN_LEN` have these words too, so the value decides."""
 _CREDENTIAL_CHARACTERS_MIN = 16
+_SPECIAL_TOKEN = re.compile(r"<\|\w+\|>")
+"""A tokenizer's, as in `PAD_TOKEN='<|finetune_right_pad_id|>'`."""
+_COLUMN_VARIABLES = (
+    "TEXT_KEY", "LABEL_KEY", "INPUT_KEY", "OUTPUT_KEY", "PROMPT_KEY", "TARGET_KEY", "METRIC_KEY",
+    "SORT_KEY",
+)  # fmt: skip
+"""Under any other name, words that are joined by `_` may be a passphrase."""
+_COLUMN_NAME = re.compile(r"[a-z]+(_[a-z]+)*")
 _URL_WITH_USER = re.compile(r"://[^/\s]*@|^[^/\s:]+:[^/\s]+@")
 _SECRET_PARAMETER = re.compile(r"(?i)(^|[?&;\s])\w*(password|pwd|secret|token|key|sig)=")
 """In a URL's query, in a connection string, or in a shell function."""
@@ -44,7 +52,11 @@ def is_secret(name: str, value: str) -> bool:
     """Whether a variable looks like a credential, or an exported function seems to contain one."""
     if _PASSWORD_NAME.search(name):
         return True
-    if _CREDENTIAL_NAME.search(name) and _could_be_generated(value):
+    if (
+        _CREDENTIAL_NAME.search(name)
+        and _could_be_generated(value)
+        and not _is_setting(name, value)
+    ):
         return True
     if name.startswith(_FUNCTION_PREFIX):
         value = _EXPANSION.sub("$", value)
@@ -53,6 +65,11 @@ def is_secret(name: str, value: str) -> bool:
 
 def _could_be_generated(value: str) -> bool:
     return len(value) >= _CREDENTIAL_CHARACTERS_MIN and not os.path.exists(value)
+
+
+def _is_setting(name: str, value: str) -> bool:
+    is_column = name in _COLUMN_VARIABLES and _COLUMN_NAME.fullmatch(value)
+    return bool(is_column or _SPECIAL_TOKEN.fullmatch(value))
 
 
 def without_values[Job: JobDocument](job: Job) -> Job:

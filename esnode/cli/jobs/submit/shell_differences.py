@@ -23,6 +23,8 @@ from esnode.views.text.text import one_line
 
 LINE_CHARACTERS_MAX = 2000
 """Bounds the time of the patterns on a script with embedded data."""
+_LONG_STRING = re.compile(r"(?ms)(?P<start>^[ \t]*r?)?(?P<quote>\"{3}|'{3}).*?(?:(?P=quote)|\Z)")
+"""A string in triple quotes. Only one that begins its line has a `start`."""
 _NEEDS_TERMINAL = re.compile(
     r"((ba|da|z|k|c|tc|fi)?sh|i?python[\d.]*|R|julia|node|tmux|screen)( +(-[il]+|--login))*"
     r"|(vim?|nvim|nano|emacs|less|h?top|nvtop|nvitop|watch|gdb|cuda-gdb|ollama +run)( .*)?"
@@ -72,9 +74,9 @@ def directory_note(spec: JobSpec) -> str:
 def shell_differences(spec: JobSpec) -> Iterator[str]:
     """Yield a note for each difference. The job must have been built from this process."""
     texts = script_texts(spec.command)
-    if note := ignored_note(texts):
+    if note := ignored_note(texts, spec):
         yield note
-    lines = without_comments("\n".join(texts)).splitlines()
+    lines = without_comments("\n".join(map(_without_docstrings, texts))).splitlines()
     scripts = "\n".join(line[:LINE_CHARACTERS_MAX] for line in lines)
     words = [os.path.basename(spec.command[0]), *spec.command[1:]]
     line = " ".join(words)[:LINE_CHARACTERS_MAX]
@@ -117,6 +119,11 @@ def shell_differences(spec: JobSpec) -> Iterator[str]:
             f"after `{code}`, a container gets all of the job's GPUs. To choose among them, set "
             "APPTAINERENV_CUDA_VISIBLE_DEVICES and SINGULARITYENV_CUDA_VISIBLE_DEVICES."
         )
+
+
+def _without_docstrings(text: str) -> str:
+    """A docstring often shows a command, such as a launch on two nodes, that does not run."""
+    return _LONG_STRING.sub(lambda match: match[0] if match["start"] is None else "", text)
 
 
 def _without_terminal(spec: JobSpec, line: str, text: str) -> Iterator[str]:

@@ -56,6 +56,7 @@ def build_draft(document: SpecDocument, given: SubmitOptions, file: str | None) 
     from esnode.cli.jobs.submit.caller_process import add_caller_process
     from esnode.cli.jobs.submit.kept_projects import Draft
     from esnode.cli.jobs.submit.options import apply_options
+    from esnode.cli.jobs.submit.sbatch import refuse_unmet_requests
     from esnode.jobs.model.spec_parser import SpecRefused, spec_of
 
     apply_options(document, given, is_job_file=file is not None)
@@ -63,6 +64,9 @@ def build_draft(document: SpecDocument, given: SubmitOptions, file: str | None) 
     files = add_caller_process(document, given) if is_local else None
     where = file or "command line"
     try:
-        return Draft(spec_of(document), None if given.get("live_files") else files)
+        spec = spec_of(document)
     except SpecRefused as refused:
         fail(*(f"{where}: {line}" for line in refused.lines), code=EXIT_USAGE)
+    if files is not None:
+        refuse_unmet_requests(files.scripts, spec, given, file)
+    return Draft(spec, None if given.get("live_files") else files)

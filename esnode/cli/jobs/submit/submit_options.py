@@ -36,3 +36,5 @@ class SubmitOptions(TypedDict, total=False):
     after_any: tuple[str, ...]
     at_most: int | None
     retries: int | None
+    is_sweep: bool
+    """The command is a line of `--each`."""

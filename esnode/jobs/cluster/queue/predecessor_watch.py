@@ -121,6 +121,37 @@ class PredecessorWatch:
             self._submitted_name = remote[0], await self.find_name(remote[0])
         return unknown
 
+    async def results_elsewhere(self, jobs: Sequence[Job]) -> list[str] | None:
+        """Return the results of jobs that have left this node; None while one may go on.
+
+        A job that no node knows any more has no result.
+        """
+        members = self._members()
+        # Most jobs are where they were sent, and one open job spares the other nodes a request.
+        searches = [
+            ([peer], [job.id for job in jobs if job.to_node == peer.node_id.hex()])
+            for peer in members
+        ]
+        reclaimed = self.ownership.peers.operator_commands().reclaimed
+        results: dict[str, str] = {}
+        for peers, job_ids in (*searches, (members, [job.id for job in jobs])):
+            if not (missing := [job_id for job_id in job_ids if job_id not in results]):
+                continue
+            records, silent = await self._ask(peers, missing)
+            for job_id, rows in records.items():
+                if owner := owner_of(rows):
+                    if rows[owner[0]].phase != Phase.ENDED:
+                        return None
+                    results[job_id] = rows[owner[0]].result
+                elif peers is members and is_cancellation(reclaimed.get(job_id)):
+                    results[job_id] = Result.STOPPED
+                elif peers is members and (silent or _is_migrating(rows)):
+                    return None
+        unknown = {job.id for job in jobs} - results.keys()
+        if unknown and any(held.backup.job in unknown for held in await self.held_jobs(())):
+            return None  # an operator may still recover the job
+        return list(results.values())
+
     async def run(self) -> None:
         """Follow the predecessors until cancelled."""
         await self.work.started.wait()
@@ -237,7 +268,7 @@ class PredecessorWatch:
         if removed_node is not None:
             advice = "an operator must recover or cancel that job"
             return Finding(Outcome.OPEN, f"was on the removed node {removed_node}; {advice}")
-        if any(record.phase == Phase.HANDED for record in records.values()):
+        if _is_migrating(records):
             return Finding(Outcome.OPEN, "is migrating")
         known.missing_since = self.clock() if missing_since is None else missing_since
         if self.clock() - known.missing_since < _LOST_SECONDS:
@@ -314,3 +345,7 @@ class PredecessorWatch:
         return PredecessorsEnded(
             job=job.id, epoch=job.came_epoch, at_unix_seconds=now, predecessors=progress.ended
         )
+
+
+def _is_migrating(records: _Records) -> bool:
+    return any(record.phase == Phase.HANDED for record in records.values())

@@ -151,5 +151,6 @@ def test_batch_script_gets_the_options_of_its_sbatch_lines(tmp_path, monkeypatch
 
     output = " ".join(CliRunner().invoke(cli, words).output.split())
 
-    options = "--gpus 2 --time 90m --cpus 4 --mem 4000MiB --log %j.out --name big"
+    options = "--gpus 2 --time 90m --cpus 4 --mem 4000MiB --log %j.out"
+    options += f" --env SLURM_SUBMIT_DIR={tmp_path} --name big"
     assert f"`esnode job submit {options} -- bash train.sh`" in output

@@ -1,5 +1,6 @@
 """The messages about ended jobs: their text and their number."""
 
+import contextlib
 import re
 from types import SimpleNamespace
 
@@ -9,6 +10,7 @@ import trio
 from cluster.base.structs import replace
 from esnode.agent.alerts import job_notices
 from esnode.agent.alerts.job_notices import latest_ends, notice_text
+from esnode.jobs.model.caller import SWEEP_VARIABLE, Sweep
 from esnode.jobs.model.records import Result
 from esnode.model.job_states import Phase
 from tests.support.builders.job_backups import stopped
@@ -75,6 +77,95 @@ async def test_a_user_gets_at_most_30_messages_a_day_and_every_end_is_told(
     assert all(later - seconds >= 86_400 for seconds, later in zip(times, times[30:], strict=False))
     assert chat.end_count() == 760
     assert times[-1] - ended_at <= (60 if is_sweep else 3660)
+
+
+class SweepNode:
+    """A node with a sweep of four queued jobs."""
+
+    def __init__(self, folder, **fields):
+        first = stopped(phase=Phase.QUEUED, result=None, attempt=1, **fields)
+        variables = ((SWEEP_VARIABLE, str(Sweep("0" * 16, 4))),)
+        spec = replace(first.spec, notifies=True, environment=variables)
+        self.jobs = Jobs(
+            replace(first, id=str(one), spec=replace(spec, name=f"lr-{one + 1}"))
+            for one in range(4)
+        )
+        self.chat = Chat()
+        self.remote_results = None
+        self._folder = folder
+
+    async def results_elsewhere(self, jobs):
+        return self.remote_results
+
+    @contextlib.asynccontextmanager
+    async def running(self):
+        started = trio.Event()
+        started.set()
+        deps = SimpleNamespace(cluster=self)
+        work = SimpleNamespace(job_table=self.jobs, started=started, deps=deps)
+        self._notices = job_notices.JobNotices([self.chat], work, self._folder, lambda: "n1")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._notices.run)
+            yield
+            await trio.sleep(600)
+            nursery.cancel_scope.cancel()
+
+    async def end(self, number, result, **fields):
+        await trio.sleep(600)
+        fields |= {"phase": Phase.ENDED, "ended_unix_seconds": trio.current_time()}
+        self.jobs[number] = replace(self.jobs[number], result=result, **fields)
+        self._notices.job_changed(self.jobs[number])
+
+    def texts(self):
+        return [text for _, text in self.chat.messages]
+
+
+@pytest.fixture
+def without_threads(monkeypatch):
+    monkeypatch.setattr(trio.to_thread, "run_sync", _run_at_once)
+
+
+async def test_sweep_sends_its_failures_at_once_and_one_summary(
+    tmp_path, without_threads, autojump_clock
+):
+    node = SweepNode(tmp_path)
+    async with node.running():
+        await node.end(0, Result.SUCCEEDED)
+        await node.end(1, Result.FAILED)
+        await node.end(2, Result.SUCCEEDED)
+        assert [text.partition(" on ")[0] for text in node.texts()] == ["lr-2 of ml failed"]
+        node.jobs[3] = replace(node.jobs[3], phase=Phase.GONE)
+    async with node.running():
+        await trio.sleep(600)
+        assert len(node.texts()) == 1
+        node.remote_results = ["succeeded"]
+    async with node.running():
+        await node.end(1, Result.SUCCEEDED, resumes_count=1)
+
+    assert node.texts()[1:] == [
+        "Sweep lr of ml has ended. Of its 4 jobs, 3 succeeded, 1 failed",
+        "lr-2 of ml succeeded on n1",
+    ]
+
+
+async def test_other_node_leaves_a_sweep_s_successes_to_its_origin(
+    tmp_path, without_threads, autojump_clock
+):
+    node = SweepNode(tmp_path, from_node="ab" * 16, came_epoch=2)
+    async with node.running():
+        for number in range(4):
+            await node.end(number, Result.SUCCEEDED)
+
+    assert node.texts() == []
+
+
+async def test_cancelled_sweep_sends_nothing(tmp_path, without_threads, autojump_clock):
+    node = SweepNode(tmp_path)
+    async with node.running():
+        for number in range(4):
+            await node.end(number, Result.STOPPED, is_final=True)
+
+    assert node.texts() == []
 
 
 async def _run_at_once(function, *arguments, **options):

@@ -1,5 +1,7 @@
 """The file of `job submit --each`."""
 
+import subprocess
+
 import pytest
 
 from esnode.base.inputs.errors import BadDocument
@@ -30,7 +32,13 @@ def test_a_file_as_people_save_it_gives_the_same_commands(tmp_path, data):
 
 @pytest.mark.parametrize("line", ["a > out", "a && b", "X=1 a", 'a "$HOME"', "a *.csv", "a ~/x"])
 def test_a_line_with_shell_syntax_runs_in_bash(tmp_path, line):
-    assert words_of(tmp_path, line.encode()) == [("bash", "-c", line)]
+    assert words_of(tmp_path, line.encode()) == [("bash", "-o", "pipefail", "-c", line)]
+
+
+def test_a_line_fails_if_the_program_before_its_log_filter_is_killed(tmp_path):
+    (words,) = words_of(tmp_path, b"sh -c 'kill -KILL $$' | tee log")
+
+    assert subprocess.run(words, cwd=tmp_path, check=False).returncode == 137
 
 
 @pytest.mark.parametrize(
@@ -39,6 +47,7 @@ def test_a_line_with_shell_syntax_runs_in_bash(tmp_path, line):
         "LR=0.1", "A='x y; z' B=$(date +%s)", "export LR=0.1", "cd runs", "set -e",
         "source venv/bin/activate", '. "$HOME/my env/bin/activate"', "conda activate ml",
         "module load cuda", "cd x && source .venv/bin/activate; export A=1;",
+        "source settings", ". ./settings.sh big", "A=1 source run1.sh", "source a && source b",
     ],
 )  # fmt: skip
 def test_a_line_that_only_sets_up_a_shell_is_refused(tmp_path, line):
@@ -55,9 +64,9 @@ def test_a_line_that_ends_in_the_background_is_refused(tmp_path, line):
 @pytest.mark.parametrize(
     "line",
     [
-        "LR=0.1 ./train", "source env.sh && ./train", "source run1.sh", "./a & ./b; wait",
+        "LR=0.1 ./train", "source env.sh && ./train", "bash run1.sh", "./a & ./b; wait",
         "source venv/bin/activate; python a.py", "cd x && make", "a 2>&1", "echo '&'", "echo \\&",
-        "settle", "cdk deploy", "conda run -n ml python a.py", "A=1 source activate.py.sh",
+        "settle", "cdk deploy", "conda run -n ml python a.py", "./source x",
     ],
 )  # fmt: skip
 def test_a_line_that_runs_a_program_is_accepted(tmp_path, line):

@@ -281,6 +281,11 @@ CREDENTIAL_NAMES = (
         ("WANDB_API_KEY", "x" * 5000),  # too long to be a path
         ("AUTHORIZATION", "Bearer abc"),
         ("DATABASE_URL", "postgres://db/x?user=a&password=abc"),
+        ("ENCRYPTION_KEY", "correct_horse_battery"),
+        ("MY_TEXT_KEY", "correct_horse_battery"),
+        ("TEXT_KEY", "f3a9c1d07be24c58a6e1"),
+        ("PAD_TOKEN", "<|pad|>f3a9c1d07be24c58"),
+        ("DB_PASSWORD", "<|finetune_right_pad_id|>"),
         ("OPENAI_ACCOUNT", "sk-abcdefghijklmnopqrstuvwxyz"),
     ],
 )
@@ -310,7 +315,8 @@ def test_settings_whose_names_contain_a_word_for_a_credential_are_passed(
         "TEXT_KEY": "fifteen_letters",
         "TOKEN_DROPOUT": "0.1",
         "NUM_KEY_VALUE_HEADS": "8",
-        "PAD_TOKEN": "<|endoftext|>",
+        "LABEL_KEY": "instruction_response",
+        "PAD_TOKEN": "<|finetune_right_pad_id|>",
         "HF_HUB_DISABLE_IMPLICIT_TOKEN": "1",
         "TIKTOKEN_CACHE_DIR": str(tmp_path),
     }
