@@ -101,8 +101,9 @@ class ResourceMonitor:
             self._messages = messages | await self._check_working_disks(live)
             await next_snapshot(POLL_SECONDS)
 
-    async def _check_working_disks(self, live: Sequence[Job]) -> dict[str, str]:
+    async def _check_working_disks(self, jobs: Sequence[Job]) -> dict[str, str]:
         """Use telemetry's readings, and measure no job: a walk of a file server is too costly."""
+        live = [job for job in jobs if job.is_live]
         filesystems = self._filesystems if live else ()
         shortages = {
             reading.mount: text for reading in filesystems if (text := self._shortage(reading))

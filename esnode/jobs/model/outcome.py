@@ -157,8 +157,6 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         reason = _joined(reason, end.gpu_fault)
     if result is Result.SUCCEEDED and end.has_unfinished_training:
         reason = _joined(reason, UNFINISHED_TRAINING)
-    if result is Result.FAILED and end.exit_code == 0 and end.has_killed_training:
-        reason = _joined(reason, KILLED_TRAINING)
     return Ended(
         job=job.id,
         epoch=job.epoch,
@@ -274,6 +272,8 @@ def may_restart_after_interruption(job: Job) -> bool:
 def _end_reason(job: Job, end: AttemptEnd) -> str:
     if job.stop is None and _is_held(job, end):
         return _joined(end.reason, HELD_AFTER_CRASHES)
+    if end.is_own and end.exit_code == 0 and end.has_killed_training:
+        return f"{end.reason}, but {KILLED_TRAINING}"
     if job.stop is None or (end.is_own and end.exit_code == 0):
         return end.reason
     by = f" ({job.stop.by})" if job.stop.by else ""

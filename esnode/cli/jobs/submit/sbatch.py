@@ -93,8 +93,8 @@ def refuse_unmet_requests(
         if lacks_index:
             alternatives.append(f"To run one task, add --env {_INDEX_VARIABLE}=INDEX.")
         message = (
-            f"{os.path.basename(path)} asks for {' and '.join(missing)} in its #SBATCH lines, which "
-            f"esnode does not apply. Use `{command}`. {' '.join(alternatives)}"
+            f"{os.path.basename(path)} asks for {' and '.join(missing)} in its #SBATCH lines, "
+            f"which esnode does not apply. Use `{command}`. {' '.join(alternatives)}"
         )
         fail(one_line(message), code=EXIT_USAGE)
 

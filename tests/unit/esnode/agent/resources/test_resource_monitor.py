@@ -11,6 +11,7 @@ from esnode.agent.resources import monitor
 from esnode.agent.resources.directory_usage import measure_all
 from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.spec_parser import submitted_spec
+from esnode.jobs.model.state import JobTable
 from esnode.model.job_states import Phase
 
 GIB = 2**30
@@ -33,10 +34,12 @@ class Node:
             )
             for name, user in (("small", "ann"), ("large", "bob"))
         ]
+        table = JobTable()
         for job in jobs:
             (folder / job.id).mkdir()
+            table.put(job)
         work = SimpleNamespace(
-            job_table=jobs,
+            job_table=table,
             pids_of=lambda job: (),
             folder_of=lambda job: folder / job,
             adapter=SimpleNamespace(groups_of=lambda job: (folder / job.id,)),

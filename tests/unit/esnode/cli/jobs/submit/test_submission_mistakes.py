@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from esnode.cli import cli
 from esnode.cli.jobs.submit.caller_environment import caller_environment, whole_environment
 from esnode.cli.jobs.submit.options import apply_options, command_document
-from esnode.cli.jobs.submit.sbatch import equivalent_options
+from esnode.cli.jobs.submit.sbatch import command_for_script
 from esnode.jobs.supervisor.spawn import execute
 
 BROKEN_SCRIPTS = [
@@ -69,8 +69,11 @@ def test_script_for_a_shell_needs_only_the_right_line_ends(folder, capsys, conte
     ("name", "advised"),
     [("%A.out", "%j.out"), ("%x-%J.out", "%x-%j.out"), ("%A_%a.out", "%j.out"), ("%j.o", "%j.o")],
 )
-def test_advised_log_gives_each_job_a_file(name, advised):
-    assert equivalent_options([f"--output={name}"]) == ["--log", advised]
+def test_advised_log_gives_each_job_a_file(folder, name, advised):
+    write_script(folder, f"#SBATCH --output={name}\n".encode())
+    given = {"name": None, "gpus": None, "priority": None, "preemptible": False}
+
+    assert f" --log {advised} " in command_for_script("go.sh", given)
 
 
 @pytest.mark.parametrize(
