@@ -62,6 +62,8 @@ RETENTION_SECONDS = 600.0
 MANIFESTS_BYTES_MAX = 2 * MANIFEST_BYTES_MAX
 """Limit on the total declared size of manifests held in memory."""
 COLLECT_SECONDS = 60.0
+_PASSES_PER_FOLDER_SEARCH = 10
+"""A node may have 10,000 job folders, and an expired job's folder is a week old anyway."""
 REMOVE_SECONDS = 600.0
 """Timeout for deleting unused checkpoints."""
 
@@ -170,6 +172,7 @@ class CheckpointReceiver:
     _restoring: WeakValueDictionary[JobId, trio.Lock] = field(default_factory=WeakValueDictionary)
     _expiry: StoredExpiryClock | None = None
     """A persisted clock that decides when files on disk are old enough to delete."""
+    _passes_count: int = 0
     _nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
@@ -374,6 +377,10 @@ class CheckpointReceiver:
             await self._restore_ended(restored_at)
         except CheckpointRefused as refused:
             log.warning("checkpoint_not_removed", detail=str(refused))
+        is_search_due = self._passes_count % _PASSES_PER_FOLDER_SEARCH == 0
+        self._passes_count += 1
+        if not is_search_due:
+            return
         since = expiry.cutoff_unix_seconds(ENDED_KEPT_SECONDS)
         remove = partial(remove_folders, folder, self._is_forgotten, spared=USER_FOLDERS)
         try:
