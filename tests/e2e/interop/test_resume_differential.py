@@ -475,9 +475,9 @@ except {error}:
 
 
 @pytest.mark.parametrize("error", ["ValueError", "SystemExit"])
-@pytest.mark.parametrize("script", [LIGHTNING_CASES, TRAINER_CASES])
+@pytest.mark.parametrize("script", [LIGHTNING_CASES, PROGRAMS / "trainer_early_stop.py"])
 def test_pruned_trial_is_no_killed_training(job, script, error):
-    study = job.folder / "study.py"
+    study = job.folder / script.name  # by this name, the fork server imports the framework
     study.write_text(STUDY.format(script=str(script), error=error))
 
     assert "pruned" in job.start(study).finish().output

@@ -1,5 +1,6 @@
 """A stop lets a program save behind any wrapper, in a job and under `esnode instrument`."""
 
+import contextlib
 import shlex
 import signal
 import sys
@@ -14,6 +15,7 @@ from tests.support.harness.jobs.wrapped_training import (
     DEFAULT_SLURM,
     NEXT,
     POD,
+    SLURM_SIGNALS_ALL,
     STOPPERS,
     is_suspended,
     save,
@@ -440,6 +442,9 @@ PLAIN_LAUNCHERS = {
     "run": PYTHON_LAUNCHERS["run"],
     "stream": PYTHON_LAUNCHERS["stream"],
     "system": "import shlex; os.system(shlex.join(sys.argv[1:]))",
+    "thread": """import threading
+threading.Thread(target=lambda: (subprocess.run(sys.argv[1:]), print("published"))).start()
+time.sleep(280)""",
     "multiprocessing": """
 import multiprocessing
 code = "import sys; sys.argv[1] = sys.argv[4]" + sys.argv[3]
@@ -466,9 +471,9 @@ def test_launcher_waits_for_a_program_with_its_own_handler_in_a_job(jobs, name, 
     assert jobs.path(job, "work/out/last.pt").exists()
 
 
-@pytest.mark.parametrize(("style", "number"), STYLES)
+@pytest.mark.parametrize(("style", "number"), [*STYLES, ("hook", signal.SIGTERM)])
 @pytest.mark.parametrize("name", PLAIN_LAUNCHERS)
-def test_launcher_waits_for_a_program_with_its_own_handler_under_a_scheduler(
+def test_launcher_waits_for_its_program_s_save_under_a_scheduler(
     tmp_path, scheduler, name, style, number
 ):
     code, printed = stopped(tmp_path, publishing(name), style, number, **scheduler)
@@ -550,3 +555,31 @@ def test_suspended_launcher_is_continued_after_half_of_the_grace_period(jobs):
 
     assert jobs.wait_for_end(job).end == "stopped"
     assert jobs.path(job, "work/out/last.pt").exists()
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGUSR1])
+@pytest.mark.parametrize("is_shell_gone", [False, True])
+def test_launcher_waits_although_slurm_has_ended_the_shell_of_os_system(
+    tmp_path, number, is_shell_gone
+):
+    launcher = "import shlex; os.system(shlex.join(sys.argv[1:]) + '; true'); print('published')"
+    variables = slurm_variables(tmp_path, SLURM_SIGNALS_ALL)
+    with under_esnode_instrument(tmp_path, f"exec {python(launcher)}", **variables) as process:
+        script, shell, training = psutil.Process(process.pid).children(recursive=True)
+        training.send_signal(number)
+        if is_shell_gone:
+            shell.send_signal(number)
+            wait_until(lambda: training.ppid() == process.pid, seconds=60, why="the shell's end")
+        script.send_signal(number)
+        process.send_signal(number)
+        if not is_shell_gone:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                shell.send_signal(number)
+
+        assert (process.stdout.read(), process.wait()) == ("saving\nsaved\n", 143)
+
+
+def test_killed_launcher_does_not_change_the_exit_code(tmp_path, scheduler):
+    wrapper = f"exec timeout 600 {python(PLAIN_LAUNCHERS['run'])}"
+
+    assert stopped(tmp_path, wrapper, "terminate", **scheduler)[0] == 143

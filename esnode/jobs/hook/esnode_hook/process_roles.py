@@ -182,6 +182,10 @@ class ProcessRoles:
         """Whether the program itself has a handler, and not only the hook's shield."""
         return pid in self._processes and self._processes[pid].handles(number)
 
+    def has_only_shield(self, pid: int, number: int) -> bool:
+        """Whether the process is a Python that this signal would end without the hook's shield."""
+        return self.catches(pid, number) and not self.handles(pid, number)
+
     def catches_everything(self, pid: int) -> bool:
         """Whether the process's handlers say nothing. No program handles SIGVTALRM on purpose."""
         return self.catches(pid, signal.SIGVTALRM)

@@ -55,6 +55,29 @@ def shells_for_request(
     return suspendable(roles, others, savers, stop_signal)
 
 
+def exposed_launchers(
+    roles: ProcessRoles, command: int, trainings: set[int], number: int
+) -> list[int]:
+    """Return the launchers to suspend although their trainings wait after the hook's save.
+
+    A scheduler that signals every process ends the shell of `os.system`. The shield keeps the
+    launcher alive for the save, so it would run its next statement.
+    """
+    has_lost_shell = any(
+        pid in roles.pids and not roles.descends_from(pid, {command}) for pid in trainings
+    )
+
+    def is_exposed(pid: int) -> bool:
+        if not roles.has_only_shield(pid, number) or roles.descends_from(pid, trainings):
+            return False
+        if trainings.isdisjoint(roles.below(pid)):
+            return has_lost_shell and roles.descends_from(pid, {command})
+        shells = filter(roles.is_shell, roles.children(pid))
+        return any(not roles.catches(shell, number) for shell in shells)
+
+    return suspendable(roles, filter(is_exposed, roles.pids), trainings, number)
+
+
 def suspendable(
     roles: ProcessRoles, wrappers: Iterable[int], savers: Collection[int], stop_signal: int
 ) -> list[int]:

@@ -44,6 +44,7 @@ class _Shield:
         self._folder = launcher_folder
         self._set_handler = signal.signal
         self._get_handler = signal.getsignal
+        self._run_shell = os.system
         self._handlers: dict[int, Any] = {}
         """The handlers that the program believes to be in place."""
         self._has_handled_warning = False
@@ -57,6 +58,7 @@ class _Shield:
             if self._handlers[number] is not None:  # None is a handler outside Python
                 self.signal(number, self._handlers[number])
         vars(signal).update(signal=self.signal, getsignal=self.getsignal)
+        vars(os).update(system=self.system)
         os.register_at_fork(
             before=self._block, after_in_parent=self._unblock, after_in_child=self._unblock
         )
@@ -84,6 +86,13 @@ class _Shield:
         """Replace `signal.getsignal`."""
         return self._handlers.get(signalnum, self._get_handler(signalnum))
 
+    def system(self, command: Any) -> int:
+        """Replace `os.system`. Slurm signals children first, so the shell may end first."""
+        status = self._run_shell(command)
+        if os.WIFSIGNALED(status) and os.WTERMSIG(status) in self._handlers:
+            self._is_job_saving()  # meanwhile, the launcher suspends or signals this process
+        return status
+
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         if os.getpid() == self._fork_server_pid:
             return  # the script's handler would save the state before the training
@@ -92,10 +101,7 @@ class _Shield:
         self._deciding.add(number)
         try:
             is_saving = self._is_job_saving()
-            is_passing = os.path.exists(os.path.join(self._folder, PASSING_FILE))
-            # A launcher that the signal ends must not give its threads time for their next command.
-            is_fatal = number == signal.SIGTERM and not callable(self._handlers[number])
-            if is_saving or (is_passing and not is_fatal):
+            if is_saving or os.path.exists(os.path.join(self._folder, PASSING_FILE)):
                 _discard_output_without_reader()
         finally:
             self._deciding.discard(number)

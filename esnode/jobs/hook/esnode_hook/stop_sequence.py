@@ -50,6 +50,8 @@ class StopSequence:
         self.suspended: set[int] = set()
         self._launchers: set[int] = set()
         """The suspended processes that are no shells."""
+        self.has_killed_launcher = False
+        """A launcher got SIGKILL in place of the signal, so a wrapper may pass on that code."""
 
     @property
     def is_pending(self) -> bool:
@@ -117,8 +119,12 @@ class StopSequence:
     def _signal(self, processes: ProcessSet, roles: ProcessRoles) -> None:
         for pid, ticks in processes.items():
             number = roles.signal_to_stop(pid, self.number)
-            if pid in self._launchers and roles.catches(pid, self.number):
-                number = signal.SIGTERM  # its shield may spare it a warning, and it would continue
+            # The shield acts only in the main thread, so other threads would start their next run.
+            if roles.has_only_shield(pid, self.number) and (
+                pid in self._launchers or roles.leads_to_saved_training(pid)
+            ):
+                number = signal.SIGKILL
+                self.has_killed_launcher = True
             # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
             if number and not is_log_filter(pid):
                 self._send({pid: ticks}, number)

@@ -103,7 +103,8 @@ class Supervisor:
         """Count the command as ended by the signal, unless it has chosen its exit code itself."""
         # Neither the relay's code nor an `exit 0` in the EXIT trap is the program's choice.
         has_no_trap = bash_startup.read_note(self._folder, self._child) == bash_startup.EXITS
-        if has_no_trap or (stop.hides_stop and self._exit_code != EXIT_CODE):
+        is_own_kill = stop.sequence.has_killed_launcher and self._exit_code == 128 + signal.SIGKILL
+        if has_no_trap or is_own_kill or (stop.hides_stop and self._exit_code != EXIT_CODE):
             self._exit_code, self._is_killed = 128 + stop.sequence.number, True
 
     def _end_leftovers(self) -> None:
@@ -158,7 +159,7 @@ class Supervisor:
         """Have the hook save if it can, and then stop the command's processes."""
         self._stop_signal = number
         self._signalled_at = time.monotonic()
-        shells, awaits_stop = self._prepare_save()
+        shells, awaits_stop = self._prepare_save(number)
         reason = ""
         if self._request_save(awaits_stop=awaits_stop):
             log(f"{signal.Signals(number).name} received; saving at the next step")
@@ -210,8 +211,8 @@ class Supervisor:
         is_warning = stop.sequence.number == signal.SIGUSR1
         return is_warning and bool(marks) and all(mark.exists() for mark in marks)
 
-    def _prepare_save(self) -> tuple[list[int], bool]:
-        """Return the shells that this has suspended, and whether the trainings are to wait.
+    def _prepare_save(self, number: int) -> tuple[list[int], bool]:
+        """Return the processes that this has suspended, and whether the trainings are to wait.
 
         The trainings wait for their stop signal, unless an EXIT trap needs their exit code.
         """
@@ -224,11 +225,16 @@ class Supervisor:
         shells = shell_suspension.shells_for_request(
             roles, trainings, signal.SIGTERM, can_wait=True
         )
-        if shells is None:
-            return [], True
-        shell_suspension.make_room_for_output(roles, shells)
-        shell_suspension.suspend({pid: processes[pid] for pid in shells}, process_tree.send_signal)
-        return shells, False
+        exposed = shell_suspension.exposed_launchers(roles, self._child, trainings, number)
+        suspended = {
+            pid: ticks
+            for pid, ticks in processes.items()
+            if pid in (shells or ()) or pid in exposed
+        }
+        if suspended or shells is not None:
+            shell_suspension.make_room_for_output(roles, suspended)
+        shell_suspension.suspend(suspended, process_tree.send_signal)
+        return list(suspended), shells is None
 
     def _request_save(self, *, awaits_stop: bool) -> bool:
         """Write the request, and return whether a process is training and will answer it.
