@@ -3,7 +3,8 @@
 A *condition* is a named, ongoing state of a node, such as an overheating GPU. The *node state* is
 the record that the node gossips, and has a size limit. Each condition is encoded as `[kind,
 severity's rank, start time, subject, message]`, optionally followed by the position of its cause in
-the message. A *notice* is a condition of the severity `INFO`.
+the message, and then by the facts of its GPU: `index, Xid, temperature, is cooling`. Those get room
+before any message does. A *notice* is a condition of the severity `INFO`.
 
 Conditions use only the room that the rest of the state leaves, so they never displace power data.
 """
@@ -15,12 +16,16 @@ from cluster.base.codec import Value, encode_document
 from cluster.base.rows import printable
 from cluster.base.structs import replace
 from cluster.status.conditions import GPU_DRAIN_KINDS, Condition, ConditionKind, Severity
+from cluster.status.gpu_facts import GpuFacts
 
 _BYTES_MAX = 400
 _COUNT_MAX = 15
 _NAME_CHARACTERS_MAX = 48
+_SUBJECT_CHARACTERS_MAX = 64
+"""The subject of an ignored fault has its kind before the GPU's UUID."""
 _MESSAGE_CHARACTERS_MAX = 160
 _SINCE_MAX = 2**33
+_FACT_MAX = 10**6
 _NOTICES_WITH_MESSAGES = (ConditionKind.CONDITION_IGNORED, *GPU_DRAIN_KINDS)
 _FOLDER = re.compile(r"(?<!\S)/\S{20,}/")
 """The folder of a long absolute path."""
@@ -57,13 +62,18 @@ def _entry(condition: Condition, message: str) -> Value:
         message = message[: _MESSAGE_CHARACTERS_MAX - 3] + "..."
     cause_start = len(condition.message) - len(condition.cause)
     has_cause = condition.cause and message.startswith(condition.message[:cause_start])
+    optional: list[Value] = [cause_start if message and has_cause else None]
+    if gpu := condition.gpu:
+        optional += (gpu.gpu_index, gpu.xid, gpu.celsius, gpu.is_cooling or None)
+    while optional and optional[-1] is None:
+        optional.pop()
     return (
         printable(condition.kind[:_NAME_CHARACTERS_MAX]),
         condition.rank,
         condition.since_unix_seconds,
-        printable(condition.subject[:_NAME_CHARACTERS_MAX]),
+        printable(condition.subject[:_SUBJECT_CHARACTERS_MAX]),
         printable(message),
-        *([cause_start] if message and has_cause else []),
+        *optional,
     )
 
 
@@ -77,6 +87,17 @@ def decode_conditions(value: Value) -> tuple[tuple[Condition, ...], int]:
             return (), 0
 
 
+def _decode_gpu(
+    index: Value = None, xid: Value = None, celsius: Value = None, is_cooling: Value = None
+) -> GpuFacts | None:
+    def number(value: Value) -> int | None:
+        return value if type(value) is int and 0 <= value < _FACT_MAX else None
+
+    if (gpu_index := number(index)) is None:
+        return None
+    return GpuFacts(gpu_index, number(xid), number(celsius), is_cooling is True)
+
+
 def _decode_entry(entry: Value) -> Condition | None:
     match entry:
         case (str() as kind, int() as rank, since, str() as subject, str() as message, *rest) if (
@@ -85,11 +106,12 @@ def _decode_entry(entry: Value) -> Condition | None:
             condition = Condition(
                 kind=printable(kind[:_NAME_CHARACTERS_MAX]),
                 severity=dict(enumerate(Severity)).get(rank, Severity.WARNING),
-                subject=printable(subject[:_NAME_CHARACTERS_MAX]),
+                subject=printable(subject[:_SUBJECT_CHARACTERS_MAX]),
                 message=printable(message[:_MESSAGE_CHARACTERS_MAX]),
             )
             if rest and type(cause_start := rest[0]) is int and cause_start >= 0:
                 condition = replace(condition, cause=condition.message[cause_start:])
+            condition = replace(condition, gpu=_decode_gpu(*rest[1:5]))
             if type(since) is int and 0 < since < _SINCE_MAX:
                 return replace(condition, since_unix_seconds=since)
             return condition

@@ -10,6 +10,7 @@ from typing import NamedTuple, NotRequired, TypedDict
 
 from cluster.base.structs import dataclass
 from cluster.migration.causes import Cause
+from cluster.status.gpu_facts import GpuFacts, gpu_text
 
 
 class Severity(StrEnum):
@@ -327,6 +328,11 @@ class ConditionDocument(TypedDict):
     text: str
     ignore_line: NotRequired[str]
     """The line of esnode.toml that ignores the condition. Only the node itself reports it."""
+    gpu_index: NotRequired[int]
+    """Of a condition of one GPU, as are the next three."""
+    xid: NotRequired[int]
+    temperature_celsius: NotRequired[int]
+    is_cooling: NotRequired[bool]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -347,6 +353,8 @@ class Condition:
     """The entries of `ignore_conditions` that end the alarm, if not its kind and subject."""
     ignore_line: str = field(default="", repr=False)
     """The line of esnode.toml that ignores the condition, if any does. Not gossiped."""
+    gpu: GpuFacts | None = field(default=None, repr=False)
+    """Set if the condition is about one GPU whose index is known."""
 
     @classmethod
     def of(cls, kind: str, message: str = "", subject: str = "") -> Condition:
@@ -367,10 +375,7 @@ class Condition:
     @property
     def text(self) -> str:
         """The message, or else a description of the kind."""
-        traits = KIND_TRAITS.get(self.kind)
-        if self.message:
-            return self.message
-        return self.kind if traits is None else traits.summary
+        return self.message or coded_text(self.kind, self.gpu)
 
     @property
     def rank(self) -> int:
@@ -390,4 +395,32 @@ class Condition:
         }
         if self.ignore_line:
             document["ignore_line"] = self.ignore_line
+        if gpu := self.gpu:
+            document["gpu_index"] = gpu.gpu_index
+            if gpu.xid is not None:
+                document["xid"] = gpu.xid
+            if gpu.celsius is not None:
+                document["temperature_celsius"] = gpu.celsius
+            if gpu.is_cooling:
+                document["is_cooling"] = True
         return document
+
+
+def coded_text(kind: str, gpu: GpuFacts | None) -> str:
+    """Word a condition from its kind and its typed fields alone, which hold no name."""
+    traits = KIND_TRAITS.get(kind)
+    summary = kind if traits is None else traits.summary
+    return summary if gpu is None else gpu_text(gpu, kind, summary)
+
+
+def coded_text_of(document: ConditionDocument) -> str:
+    """As `coded_text`, for a condition's document."""
+    gpu = None
+    if "gpu_index" in document:
+        gpu = GpuFacts(
+            document["gpu_index"],
+            document.get("xid"),
+            document.get("temperature_celsius"),
+            document.get("is_cooling", False),
+        )
+    return coded_text(document["kind"], gpu)

@@ -188,6 +188,7 @@ class RackBudgetSummary:
     """Every node is in shadow mode."""
     predicted_cap_min_watts: float | None = None
     predicted_cap_max_watts: float | None = None
+    predicted_slowdown_ratio: float | None = None
     unmet: tuple[UnmetSummary, ...] = ()
     """The unmet conditions of the guarantee that have no other alert, faults first."""
 

@@ -271,6 +271,7 @@ def encode_rack_state(state: RackState) -> bytes:
         _scale(state.power.predicted_cap_max_watts, 1),
         encode_summaries(state.power.unmet),
         encode_work(state.work),
+        _scale(state.power.predicted_slowdown_ratio, _THOUSANDTHS),
     )
     return encode_document((*fields, *_trim_defaults(optional_fields)))
 
@@ -316,6 +317,7 @@ def decode_rack_state(data: bytes) -> RackState:
         unmet=decode_summaries(fields.next()),
     )
     work = decode_work(fields.next())
+    power = replace(power, predicted_slowdown_ratio=fields.scaled_or_none(_THOUSANDTHS))
     return replace(state, power=power, jobs=jobs, all_clear=all_clear, work=work)
 
 

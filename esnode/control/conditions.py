@@ -19,6 +19,7 @@ from cluster.migration.policy import NodeConditions
 from cluster.power.domain_ids import domain_argument, rack_domain_id
 from cluster.power.regulator import BudgetControl
 from cluster.status.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
+from cluster.status.gpu_facts import GpuFacts
 from esnode.base.clock import unix_seconds
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.gpu_recoveries import GpuRecoveries
@@ -43,6 +44,7 @@ _GAP_SECONDS_MAX = 60.0
 """A shortage outlasts a gap in the readings of up to this long."""
 GATE_SECONDS = 10.0
 """The gate also closes briefly while a new cap settles."""
+_HEAT_KINDS = (ConditionKind.OVERHEATING, ConditionKind.THERMAL_SLOWDOWN)
 _UNINTENDED_CAPS = (ConditionKind.POWER_QUARANTINED, ConditionKind.POWER_GATE_CLOSED)
 """These hold the GPUs at limits that no operator intended."""
 _ANNOUNCED: dict[str, tuple[EventCode, EventCode, str]] = {
@@ -126,7 +128,7 @@ class ConditionMonitor:
         try:
             for condition in chain(reported, self._triggers()):
                 named = with_gpu_named(condition, names)
-                new = ignored.applied_to(named)
+                new = replace(ignored.applied_to(named), gpu=self._gpu_facts(named))
                 key = new.kind, new.subject
                 if new.kind != named.kind and (named.kind, named.subject) in since:
                     newly_ignored[named.kind, named.subject] = named
@@ -148,6 +150,27 @@ class ConditionMonitor:
         self._announce_ignored(newly_ignored.values())
         self._announce_faults(ignored)
         self._announce_recoveries()
+
+    def _gpu_facts(self, condition: Condition) -> GpuFacts | None:
+        """Return the typed fields of a condition whose subject is a GPU."""
+        snapshot = self.work.snapshot
+        uuid = condition.subject
+        if not (snapshot and uuid):
+            return None
+        gpu = next((gpu for gpu in snapshot.gpus if gpu.uuid == uuid), None)
+        if gpu is None or gpu.index is None:
+            return None
+        facts = GpuFacts(gpu.index)
+        if condition.kind == ConditionKind.GPU_FAULT:
+            xids = (fault.xid for fault in snapshot.faults if fault.gpu == uuid)
+            return facts._replace(xid=next(xids, None))
+        if condition.kind == ConditionKind.GPU_TOO_HOT:
+            states = (state for state in self.heat.decisions if state.gpu == uuid)
+            return facts._replace(is_cooling=any(state.is_cooling for state in states))
+        celsius = gpu.reading.temperature_celsius if gpu.reading else None
+        if condition.kind in _HEAT_KINDS and celsius is not None:
+            return facts._replace(celsius=max(0, round(celsius)))
+        return facts
 
     def _announce_recoveries(self) -> None:
         gpus = self.work.snapshot.gpus if self.work.snapshot else ()

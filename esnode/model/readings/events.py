@@ -46,3 +46,5 @@ class GpuFault:
     """Description and recommended action."""
     is_lost: bool = False
     """Recovery requires a reboot."""
+    xid: int | None = None
+    """Set if an Xid opened the fault."""

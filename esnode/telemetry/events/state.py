@@ -25,6 +25,7 @@ from esnode.telemetry.events.kinds import EventSignature, explain, recovery_acti
 from esnode.telemetry.events.remedies import FAULT_REMEDIES, EventExplanation, Remedy, Severity
 from esnode.telemetry.events.reports import (
     QUIET_KINDS,
+    XID,
     DriverLoaded,
     EventReport,
     Finding,
@@ -83,6 +84,7 @@ class GpuFaultRecord:
     line: str
     energy_joules: float | None = None
     """Energy counter at the time of the fault; a lower value later indicates a reset."""
+    xid: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -186,7 +188,12 @@ class EventTracker:
     def faults(self) -> tuple[GpuFault, ...]:
         """Return the unresolved GPU faults."""
         return tuple(
-            GpuFault(gpu=fault.device, line=fault.line, is_lost=fault.remedy in _REBOOT_REMEDIES)
+            GpuFault(
+                gpu=fault.device,
+                line=fault.line,
+                is_lost=fault.remedy in _REBOOT_REMEDIES,
+                xid=fault.xid,
+            )
             for fault in self._faults.values()
         )
 
@@ -307,6 +314,7 @@ class EventTracker:
             remedy=meaning.remedy,
             line=f"{title_of(event)}: {meaning.advice_for(event.device)}",
             energy_joules=self._energies.get(event.device),
+            xid=event.code if event.kind == XID else None,
         )
 
     def _clear_faults_before(self, at_unix_seconds: float) -> None:

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.structs import replace
-from cluster.status.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from cluster.status.conditions import KIND_TRAITS, Condition, ConditionKind, Severity, coded_text_of
+from cluster.status.gpu_facts import GpuFacts
 from cluster.status.model import GpuDigest, NodeState
 from cluster.status.wire import STATE_BYTES_MAX, decode_node_state, encode_node_state
 from esnode.telemetry.degradation import KINDS
@@ -81,3 +82,35 @@ def test_invalid_or_future_conditions_leave_the_state_readable(field, conditions
     *fields, _ = decode_document(encode_node_state(replace(STATE, conditions=(FAULT,))))
     expected = replace(STATE, conditions=conditions, omitted_condition_count=omitted)
     assert decode_node_state(encode_document((*fields, field))) == expected
+
+
+def test_every_gpu_keeps_its_index_and_figure_although_few_messages_fit():
+    def of_gpu(kind, facts):
+        uuid = f"GPU-{facts.gpu_index:036}"
+        return replace(Condition.of(kind, f"GPU {uuid}: " + "advice " * 20, uuid), gpu=facts)
+
+    conditions = (
+        of_gpu(ConditionKind.GPU_FAULT, GpuFacts(0, xid=79)),
+        of_gpu(ConditionKind.GPU_FAULT, GpuFacts(3, xid=48)),
+        of_gpu(ConditionKind.OVERHEATING, GpuFacts(1, celsius=89)),
+        of_gpu(ConditionKind.GPU_TOO_HOT, GpuFacts(2, is_cooling=True)),
+    )
+
+    sent = decode_node_state(encode_node_state(replace(STATE, conditions=conditions))).conditions
+
+    assert [coded_text_of(condition.describe()) for condition in sent] == [
+        "GPU 0 needs a reset, reboot or repair: Xid 79",
+        "GPU 3 needs a reset, reboot or repair: Xid 48",
+        "GPU 1 is overheating: 89 C",
+        "GPU 2 is cooling down",
+    ]
+    assert sent[-1].text == "GPU 2 is cooling down"
+
+
+def test_ignored_faults_subject_keeps_its_whole_uuid():
+    subject = f"thermal_slowdown:GPU-{0:036}"
+    ignored = Condition.of(ConditionKind.CONDITION_IGNORED, "", subject)
+
+    (sent,) = decode_node_state(encode_node_state(replace(STATE, conditions=(ignored,)))).conditions
+
+    assert sent.subject == subject
