@@ -28,11 +28,12 @@ class Quantity(Enum):
     """Only its labels matter."""
 
 
+OWN_DRAW_METRIC = "esnode_gpu_power_watts"
 _AMD_DRAWS = ("gpu_package_power", "gpu_average_package_power", "gpu_power_usage")
 DRAW_METRICS = (
     "DCGM_FI_DEV_POWER_USAGE",
     "DCGM_FI_DEV_BOARD_POWER_WATTS",  # DCGM 4.6 renamed its fields
-    "esnode_gpu_power_watts",
+    OWN_DRAW_METRIC,
     "nvidia_smi_power_draw_watts",
     *(prefix + name for name in _AMD_DRAWS for prefix in ("", "amd_")),
 )

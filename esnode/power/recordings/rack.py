@@ -129,6 +129,7 @@ class RecordedRack:
             )
         self._gpus = [gpu for node in self._nodes.values() for gpu in node.gpus.values()]
         self.interval_ms = series.interval_ms
+        self.is_from_esnode = series.is_from_esnode
 
         # `choose_instants` expects each node's series by name. Here each GPU stands alone.
         draws = ({"": gpu.draws} for gpu in self._gpus)

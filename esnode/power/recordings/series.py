@@ -99,6 +99,8 @@ class SeriesSet:
         self.origin = ""
         """Where the data came from, in words."""
         self.warnings: dict[str, None] = {}
+        self.is_from_esnode = False
+        """esnode's own agents exported the GPUs' draw."""
         self.dropped_count = 0
         """Readings of GPU draw that were not plausible."""
         self.highest_watts = 0.0
@@ -186,6 +188,7 @@ class SeriesSet:
             self.warnings[warning] = None
         match quantity:
             case Quantity.DRAW:
+                self.is_from_esnode |= labels.get("__name__") == metrics.OWN_DRAW_METRIC
                 self.dropped_count += len(points) - len(valid)
                 source.check = source.check or DrawCheck(gpu.model)
                 for _, watts in points:

@@ -170,6 +170,13 @@ def test_each_gpu_counts_once_however_it_is_labelled(folder, url, plain, site):
     assert assumed(document, "GPU limits") == assumed(plain, "GPU limits")
 
 
+@pytest.mark.parametrize(("site", "first_word"), [("smi", "Install"), ("esnode", "Put")])
+def test_site_whose_agents_were_read_is_not_told_to_install_them(folder, url, site, first_word):
+    first_step, *_ = estimate(folder, url, site)["outlook"]["recommendation"]["steps"]
+
+    assert first_step.split()[0] == first_word
+
+
 @pytest.mark.parametrize(
     ("site", "warnings"), [("gaps", ["16 missing", "Gaps in"]), ("slow", ["300 s apart"])]
 )

@@ -259,7 +259,7 @@ def _describe(
             with_second_feed=with_second_feed,
         ),
     )
-    _add_rollout_steps(document["outlook"])
+    _add_rollout_steps(document["outlook"], has_agents=recorded.is_from_esnode)
     margin_text = f"{margin_ppm / 10_000:g}% of the budget, and no other load on it"
     assumptions = [*recorded.assumptions(), Assumption("margin", margin_text, "--margin")]
     if options["files"]:  # the other options need Prometheus
@@ -278,17 +278,20 @@ def _describe(
     }
 
 
-def _add_rollout_steps(outlook: CapacityOutlook) -> None:
-    """Extend a recommendation for a site that may have no agents yet."""
+def _add_rollout_steps(outlook: CapacityOutlook, *, has_agents: bool) -> None:
+    """Extend a recommendation for a site that does not enforce a budget yet."""
     if not (steps := outlook["recommendation"]["steps"]):
         return
     later = [steps.pop()] if steps[-1].startswith("Later") else []
     if not outlook["are_limits_lifted"]:  # otherwise, the last step already enforces
         steps.append('On every node, set `power_control = "enforce"`.')
     *preparations, set_budget, enforce = steps
+    shadow_mode = 'shadow mode (`power_control = "observe"`)'
+    start = f"Install esnode on every node in {shadow_mode}, and form a cluster."
+    if has_agents:
+        start = f"Put every node's agent in {shadow_mode}, and form a cluster unless they have one."
     outlook["recommendation"]["steps"] = [
-        'Install esnode on every node in shadow mode (`power_control = "observe"`), and form a '
-        "cluster. Keep any present GPU limits.",
+        f"{start} Keep any present GPU limits.",
         *preparations,
         f"Check that every node is in shadow mode, with its usual GPU limits. {set_budget}",
         "Observe a typical week, and check the prediction in `esnode report --since 7d`.",

@@ -213,13 +213,17 @@ def _benefit(outlook: CapacityOutlook) -> str:
             f"(range: {gain_range(gain)})."
         )
     added = outlook["added_nodes"]
-    if gain["against"] != "best_fixed" or added[gain["method"]] > added["best_fixed"]:
-        return "It pays off once you add nodes."
-    comparison = f"are {counted(-points, 'point')} faster" if points else "do as well"
-    return (
+    later = "It pays off once you add nodes."
+    if gain["against"] != "best_fixed":
+        return later
+    comparison = f"are {counted(-points, 'point')} faster" if points < 0 else "do as well"
+    caveat = (
         f"The best fixed limits {comparison}, but they keep the budget only while demand stays as "
         "it was."
     )
+    if added[gain["method"]] <= added["best_fixed"]:
+        return caveat
+    return f"{later} {caveat}" if points < 0 else later
 
 
 def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterator[str]:
