@@ -25,6 +25,7 @@ from esnode.config import KEYS, Key
 from esnode.control.policy.schema import json_schema
 from esnode.jobs.model import spec
 from esnode.jobs.model.spec_parser import plain_value
+from esnode.model.coded_reasons import WhyCode
 from esnode.model.codes import EventCode, ReasonCode, warning_meanings
 from esnode.model.routes.route import Role, Route
 from esnode.model.routes.table import ROUTES
@@ -668,6 +669,13 @@ def render_codes() -> str:
             "In the `causes` of `esnode aiops rca --json` and `esnode why --json`, where other "
             "causes have `null`. `nvml-missing` makes `/healthz?nvml=1` fail.",
             {code.value: code.meaning for code in ReasonCode},
+        ),
+        "Jobs and GPUs": (
+            "The `why_code` in `esnode jobs --json` and `esnode gpus --json`, and an ended job's "
+            "`reason_code`. `why_fields` and `reason_fields` have the values in braces. A caller "
+            "who may not see names gets this wording in place of the full text. A reason without a "
+            "code is hidden whole from that caller.",
+            {code.value: code.meaning.replace("{", "`{").replace("}", "}`") for code in WhyCode},
         ),
         "Warnings": (
             "In the `warnings` of `esnode cluster status --json`. `--fail-on` accepts them.",

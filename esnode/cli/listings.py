@@ -25,11 +25,13 @@ from esnode.cli.shared.text import echo, terminal_width
 from esnode.cli.watch import refresh
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.documents.jobs import AnyJob, ClusterJobList, NodeJobList
-from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, JobState
+from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability
 from esnode.model.routes.cluster import CLUSTER_STATUS
-from esnode.model.routes.jobs import CLUSTER_GPUS
+from esnode.model.routes.jobs import CLUSTER_GPUS, CLUSTER_JOBS
+from esnode.model.routes.route import Query
 from esnode.sdk.base.errors import parsing_response
 from esnode.sdk.base.nodes import shown_node_name
+from esnode.sdk.jobs.job_filter import JobFilter
 from esnode.sdk.jobs.jobs import fetch_cluster_jobs
 from esnode.views.text.free_gpus import availability_lines
 from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
@@ -181,7 +183,11 @@ def _cluster_table(ctx: click.Context, part: str, is_watching: bool, **options: 
     "states",
     multiple=True,
     metavar="STATE,...",
-    help="Only these states, e.g. queued, running or failed; finished jobs are included.",
+    help="Only these states, e.g. queued, running, failed or unsuccessful; finished jobs are "
+    "included.",
+)
+@click.option(
+    "--name", default="", metavar="TEXT", help="Only names that contain TEXT, or match a pattern."
 )
 @click.option(
     "--local",
@@ -208,6 +214,7 @@ def jobs(
     is_own: bool = False,
     node: str | None = None,
     states: tuple[str, ...] = (),
+    name: str = "",
     is_local: bool = False,
     is_wide: bool = False,
     is_watching: bool = False,
@@ -223,52 +230,56 @@ def jobs(
     (--instrument) also shows STEPS/S, J/STEP, DONE and LEFT. Includes Slurm jobs and GPU pods.
     Exits with 1 if a node did not answer.
 
+    The state `unsuccessful` selects the jobs that failed, were interrupted, or were stopped at
+    their time limit or their share of a GPU.
+
     \b
     esnode jobs
     esnode jobs -u ada --watch
+    esnode jobs --state unsuccessful --name 'lr-*'
     esnode jobs --all --json
     """
     if is_local and node is not None:
         raise click.UsageError("pass either --local or --node")
-    wanted_users = _words(users) | ({system.user_name()} if is_own else set())
-    wanted_states = {_STATE_SYNONYMS.get(word.lower(), word.lower()) for word in _words(states)}
-    if JobState.HELD in wanted_states:  # JSON's name for this state
-        wanted_states.add("unreachable")
-    is_all = is_all or bool(wanted_states)
+    wanted = JobFilter(
+        users=_words(users) | ({system.user_name()} if is_own else set()),
+        states=frozenset(
+            _STATE_SYNONYMS.get(word, word) for word in map(str.lower, _words(states))
+        ),
+        name=name,
+    )
+    is_all = is_all or bool(wanted.states)
     endpoint = control_endpoint(ctx) if is_local else query_endpoint(ctx)
     absent_states: list[str] = []
 
-    def selected[Job: AnyJob](listed: list[Job]) -> list[Job]:
-        present = {state for job in listed for state in _states_of(job)}
-        # If no job is in a wanted state, `no_match` names the states that there are.
-        absent_states[:] = [] if present & wanted_states else sorted(present)
-        return [
-            job
-            for job in listed
-            if (not wanted_users or job["user"] in wanted_users)
-            and (not wanted_states or _states_of(job) & wanted_states)
-        ]
+    def note_absent_states(listed: Sequence[AnyJob]) -> None:
+        """If no job is in a wanted state, `no_match` names the states that there are."""
+        is_absent = wanted.states and not JobFilter(states=wanted.states).select(listed)
+        present = {state for job in listed for state in (job_state(job), last_known_state(job))}
+        absent_states[:] = sorted(present) if is_absent else []
 
     def no_match() -> str:
-        if not (wanted_states and absent_states):
+        if not absent_states:
             return ""
         return one_line(f"no matching jobs; the states are: {', '.join(absent_states)}")
 
     def read_local() -> NodeJobList:
         document = fetch_jobs(endpoint)
         with parsing_response(endpoint.shown):
-            return {**document, "jobs": selected(document["jobs"])}
+            note_absent_states(document["jobs"])
+            return {**document, "jobs": wanted.select(document["jobs"])}
 
     def read() -> ClusterJobList:
-        user = min(wanted_users) if len(wanted_users) == 1 else ""
-        document = _fetch_jobs(endpoint, is_all=is_all, user=user)
         with parsing_response(endpoint.shown):
-            if node is not None:
-                document = of_node(document, node)
-            return {**document, "jobs": selected(document["jobs"])}
+            document = _fetch_jobs(endpoint, is_all=is_all, wanted=wanted)
+            document = document if node is None else of_node(document, node)
+            absent_states.clear()
+            if wanted.states and not (document["jobs"] or as_json):
+                note_absent_states(_fetch_sample(endpoint)["jobs"])
+            return document
 
     def render(document: ClusterJobList) -> tuple[str, list[str]]:
-        kind = "matching " if wanted_users or wanted_states or node else ""
+        kind = "matching " if any(wanted) or node else ""
         empty_text = f"no {kind}jobs" if is_all else f"no {kind}{_NO_OPEN_JOBS}"
         text = no_match() or job_table(document["jobs"], is_wide=is_wide) or empty_text
         return text, _job_notes(document)
@@ -306,14 +317,9 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
     ctx.invoke(jobs, is_local=True, is_all=is_all, as_json=as_json)
 
 
-def _states_of(job: AnyJob) -> set[str]:
-    """Return the values of `--state` that select a job."""
-    return {job_state(job), last_known_state(job)}
-
-
-def _words(options: Sequence[str]) -> set[str]:
+def _words(options: Sequence[str]) -> frozenset[str]:
     """Return the comma-separated words of a repeatable option."""
-    return {word.strip() for text in options for word in text.split(",")} - {""}
+    return frozenset(word.strip() for text in options for word in text.split(",")) - {""}
 
 
 def of_node(document: ClusterJobList, node: str) -> ClusterJobList:
@@ -466,10 +472,22 @@ def _print[Document: Mapping[str, object]](
     return document
 
 
-def _fetch_jobs(endpoint: AgentEndpoint, *, is_all: bool, user: str = "") -> ClusterJobList:
+def _fetch_jobs(endpoint: AgentEndpoint, *, is_all: bool, wanted: JobFilter) -> ClusterJobList:
     return fetch_cluster_jobs(
-        endpoint, is_all=is_all, timeout_seconds=_TIMEOUT_SECONDS, may_be_standalone=True, user=user
+        endpoint,
+        is_all=is_all,
+        timeout_seconds=_TIMEOUT_SECONDS,
+        may_be_standalone=True,
+        wanted=wanted,
     )
+
+
+def _fetch_sample(endpoint: AgentEndpoint) -> ClusterJobList:
+    """Return a short list that has a job of every recent kind."""
+    from esnode.client.routes import fetch
+
+    query: Query = {"standalone": True, "all": True, "fold": True, "limit": "100"}
+    return fetch(endpoint, CLUSTER_JOBS, query=query, timeout_seconds=_TIMEOUT_SECONDS)
 
 
 def _fetch_gpus(endpoint: AgentEndpoint) -> ClusterGpus:

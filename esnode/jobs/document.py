@@ -29,6 +29,7 @@ from esnode.jobs.model.checkpoint_evidence import (
     split_summary,
 )
 from esnode.jobs.model.container_command import container_command
+from esnode.jobs.model.end_reason import why_ended
 from esnode.jobs.model.gpu_use import GpuUseTotals, combined_use
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
@@ -39,6 +40,7 @@ from esnode.jobs.model.spec_parser import document_of
 from esnode.jobs.model.stop_loss import StopLoss
 from esnode.jobs.placement.decisions import QueueStanding
 from esnode.jobs.process.adapters import AttemptStatus
+from esnode.model.coded_reasons import Why
 from esnode.model.documents.jobs import (
     CheckpointProgress,
     JobDocument,
@@ -68,6 +70,8 @@ class JobView:
     error: str = ""
     waits: tuple[str, ...] = ()
     """The reasons why a queued job has not started."""
+    wait_code: Why | None = None
+    """The first of those reasons, if it has a code."""
     is_settling: bool = False
     """The command has exited and its result is due, so its GPUs may run the next job already."""
     power_watts: float | None = None
@@ -133,6 +137,7 @@ def summarize(view: JobView, *, has_private_files: bool | None = None) -> JobSum
     standing = view.standing
     energy = _sum(job.energy_joules, view.run_energy_joules)
     tokens = _sum(job.tokens, view.run_tokens)
+    why = why_ended(job)
     return {
         "id": job.id,
         "name": job.name,
@@ -141,6 +146,8 @@ def summarize(view: JobView, *, has_private_files: bool | None = None) -> JobSum
         "phase": str(job.phase),
         "result": None if job.result is None else str(job.result),
         "reason": job.public_reason,
+        "reason_code": why.code if why else None,
+        "reason_fields": dict(why.fields) if why else {},
         "progress_lost": job.progress_lost or None,
         "progress_lost_at": optional_utc_text(job.progress_lost_unix_seconds),
         "is_resumable": job.is_resumable,

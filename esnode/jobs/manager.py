@@ -67,6 +67,7 @@ from esnode.jobs.stopping import (
     stop_record,
 )
 from esnode.jobs.submission import Submission
+from esnode.model.coded_reasons import Why, WhyCode
 from esnode.model.documents.jobs import JobExplanation
 from esnode.model.job_states import OWNED_PHASES, Phase
 from esnode.model.power_shortfall import PowerShortfall
@@ -116,6 +117,7 @@ class WorkloadManager:
         self.event_counts: Counter[str] = Counter()
         """Job event counts since the agent started."""
         self.waits: dict[JobId, tuple[str, ...]] = {}
+        self._wait_codes: Mapping[JobId, Why] = {}
         """The reasons why each queued job is pending."""
         self.runners: dict[JobId, JobRunner] = {}
         self.inventory = Inventory(self.live_jobs, self.pids_of)
@@ -243,6 +245,7 @@ class WorkloadManager:
                     log.exception("jobs_not_placed")
                     reason = f"internal scheduler error: {type(fault).__name__}"
                     self.waits = {job.id: (reason,) for job in self.job_table.held(Phase.QUEUED)}
+                    self._wait_codes = dict.fromkeys(self.waits, Why.of(WhyCode.NODE_CLOSED))
                     await trio.sleep(READ_AGAIN_SECONDS)
                 finished = self._pass_finished
                 self._pass_finished = trio.Event()
@@ -362,6 +365,7 @@ class WorkloadManager:
         awaited = _SETTLING if is_settling else runner and runner.waiting_for
         backup_node, unprotected_reason = self.deps.cluster.backup_of(job)
         pace = self.inventory.paces.get((OWN, job.id)) if job.is_live else None
+        waits, wait_code = ((awaited,), None) if awaited else self._waits_of(job)
         return JobView(
             training=pace.training if pace else None,
             backup_node=backup_node,
@@ -370,7 +374,8 @@ class WorkloadManager:
             seen=None if runner is None else runner.seen,
             stage="" if runner is None else runner.stage,
             error=(runner.error if runner else "") or self._gpu_problem(job),
-            waits=(awaited,) if awaited else self._waits_of(job),
+            waits=waits,
+            wait_code=wait_code,
             is_settling=is_settling,
             standing=self.standing_of(job) if job.phase is Phase.QUEUED else None,
             power_watts=None if is_settling else meter.power_watts_of(job),
@@ -403,12 +408,14 @@ class WorkloadManager:
             job, self.inventory.workloads(snapshot), snapshot
         )
 
-    def _waits_of(self, job: Job) -> tuple[str, ...]:
-        """Return why a job waits: first in the whole cluster, then on this node."""
+    def _waits_of(self, job: Job) -> tuple[tuple[str, ...], Why | None]:
+        """Return why a job waits, first in the cluster and then here; and the first code."""
         local = self.waits.get(job.id, ())
         is_waiting = local and job.phase is Phase.QUEUED
         summary = self.deps.cluster.wait_reason(job, local[0]) if is_waiting else ""
-        return (summary, *local) if summary else local
+        if summary:
+            return (summary, *local), Why.of(WhyCode.NEEDS_NODE)
+        return local, self._wait_codes.get(job.id) if is_waiting else None
 
     def folder_of(self, job_id: JobId) -> Path:
         """Return the job's state directory."""
@@ -706,6 +713,7 @@ class WorkloadManager:
         if not self.deps.gate.is_open:
             reason = f"job starts are blocked on the node: {self.deps.gate.reason}"
             self.waits = {job.id: (reason,) for job in queued}
+            self._wait_codes = dict.fromkeys(self.waits, Why.of(WhyCode.NODE_CLOSED))
             return
         for runner in self.runners.values():
             # The job has left its GPUs, but telemetry may still show its process. Without this, the
@@ -714,6 +722,7 @@ class WorkloadManager:
                 self.deps.scheduler.freed(runner.gpus, now)
         decided = self.deps.scheduler.decide(self.job_table, self.snapshot, now)
         self.waits = dict(decided.waits)
+        self._wait_codes = decided.wait_codes
         for request in decided.preemptions:
             await self._preempt(request)
         for chosen in decided.starts:
@@ -740,7 +749,7 @@ class WorkloadManager:
                     target.job,
                     target.purpose,
                     by="esnode",
-                    reason=f"{target.reason}, {permit.ticket}",
+                    reason=f"{target.reason} (see `esnode why {permit.ticket}`)",
                     promised_by_unix_seconds=target.promised_by_unix_seconds,
                 )
             except JobRefused as refused:

@@ -10,19 +10,20 @@ from typing import Self
 from cluster.status.conditions import KIND_TRAITS, ConditionKind
 
 
-class _Code(StrEnum):
+class Code(StrEnum):
     """A string enum whose members are written as `NAME = value, meaning`."""
 
     meaning: str
 
     def __new__(cls, value: str, meaning: str = "") -> Self:
+        """Create a member whose value is only the first of the two."""
         member = str.__new__(cls, value)
         member._value_ = value
         member.meaning = meaning
         return member
 
 
-class EventCode(_Code):
+class EventCode(Code):
     """The `code` of an event in the cluster's timeline."""
 
     AGENT_STARTED = "agent-started", "This node's agent started as a member"
@@ -84,7 +85,7 @@ class EventCode(_Code):
     OTHER = "other", "An event of an unknown kind"
 
 
-class ReasonCode(_Code):
+class ReasonCode(Code):
     """The `code` of a slowdown's cause, or of a failure."""
 
     LIMITED_BY_BUDGET = "limited-by-budget", "The rack's budget lowered the GPU's power limit"
@@ -104,7 +105,7 @@ INTENDED_LIMITS = (ReasonCode.LIMITED_BY_BUDGET, ReasonCode.LIMITED_BY_POLICY)
 """The causes of slowdowns that an operator asked for."""
 
 
-class WarningCode(_Code):
+class WarningCode(Code):
     """The `code` of a warning in the cluster's status, other than those of node conditions."""
 
     ADDRESS_DIFFERS = "address-differs", "Peers see another address than this node advertises"

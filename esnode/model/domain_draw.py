@@ -5,6 +5,7 @@ throttling has its own sum, because it may act only on load that is proven.
 """
 
 from collections.abc import Sequence
+from math import inf
 from typing import Final, NamedTuple
 
 from esnode.model.documents.cluster import DomainSummary, SiteRow
@@ -27,6 +28,8 @@ class Load(NamedTuple):
     """Whether the load is known to stay within `assumed_watts`."""
     is_adjusted: bool = False
     """The node has a meter, but its model has moved the draw well away from the reading."""
+    highest_watts: int | None = None
+    """Of a silent node: its last cap, or else the most that its hardware can draw."""
 
 
 def add_loads(
@@ -61,8 +64,16 @@ def add_loads(
         source = "estimate" if any(load.is_estimated for load in reported) else "node meters"
         is_complete = all(load.is_bounded for load in unreported)
     is_adjusted = metered_watts is None and any(load.is_adjusted for load in reported)
+    highest_watts = None
+    ceilings = [
+        load.assumed_watts if load.is_bounded else load.highest_watts for load in unreported
+    ]
+    if not is_complete and loads and None not in ceilings:
+        known_watts = sum(load.draw_watts or 0 for load in reported)
+        highest_watts = max(watts or 0, known_watts + sum(filter(None, ceilings)))
     return {
         "watts": watts,
+        "highest_watts": highest_watts,
         "source": source,
         "is_complete": is_complete,
         "is_estimated": source == "estimate" or assumed_watts > 0 or is_adjusted,
@@ -90,6 +101,17 @@ def used_ratio(totals: VerdictPower | DomainSummary | SiteRow) -> float | None:
     return draw_watts / bound_watts if draw_watts is not None and bound_watts else None
 
 
+def highest_ratio(totals: VerdictPower | DomainSummary | SiteRow) -> float:
+    """Return the most that may be drawn, as a part of the bound. Rank domains by this.
+
+    A silent node counts at its cap. The result is infinite if even that is unknown.
+    """
+    if totals["is_draw_complete"]:
+        return used_ratio(totals) or 0.0
+    highest_watts, bound_watts = totals.get("highest_draw_watts"), bound_of(totals)
+    return highest_watts / bound_watts if highest_watts is not None and bound_watts else inf
+
+
 def complete_watts(draw: DomainDraw) -> int | None:
     """Return the draw only if it covers every load. A partial sum cannot prove a bound."""
     return draw["watts"] if draw["is_complete"] else None
@@ -112,6 +134,7 @@ def with_draw(verdict: RackVerdict, draw: DomainDraw) -> RackVerdict:
     return {
         **verdict,
         "draw_watts": draw["watts"],
+        "highest_draw_watts": draw.get("highest_watts"),
         "is_draw_complete": draw["is_complete"],
         "is_draw_estimated": draw["is_estimated"],
         "headroom_watts": draw["headroom_watts"],

@@ -12,6 +12,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from esnode.model.coded_reasons import Why, WhyCode
 from esnode.model.codes import INTENDED_LIMITS, EventCode, ReasonCode, default_event_code
 
 if TYPE_CHECKING:
@@ -113,14 +114,19 @@ def migration_cause(migration: MigrationRow) -> str:
     return str(migration["reason"]).partition(":")[0] if cause == "resumed" else cause
 
 
+def limit_reason(reason: str) -> Why | None:
+    """Return the limit of its own at which a job was stopped, from its stored reason.
+
+    A recovery may have added to that reason.
+    """
+    if re.match(r"time limit of (\d+ days?, )?\d+:\d\d:\d\d reached", reason):
+        return Why.of(WhyCode.TIME_LIMIT)
+    return Why.of(WhyCode.GPU_SHARE) if re.match(r"used [^;]* of a shared GPU", reason) else None
+
+
 def is_time_limit_reason(reason: str) -> bool:
-    """Whether a job's stored reason is its time limit. A recovery may have added to it."""
-    return re.match(_TIME_LIMIT, reason) is not None
-
-
-def is_limit_reason(reason: str) -> bool:
-    """Whether a job was stopped at a limit of its own: its time, or its share of a GPU."""
-    return is_time_limit_reason(reason) or bool(re.match(r"used [^;]* of a shared GPU", reason))
+    """Whether a job's stored reason is its time limit."""
+    return limit_reason(reason) == Why.of(WhyCode.TIME_LIMIT)
 
 
 def start_error(text: str) -> str:
@@ -137,16 +143,3 @@ BACKUP_PENDING = "no peer has confirmed the backup yet"
 def is_backup_pending(unprotected_reason: str | None) -> bool:
     """Whether a job's first backup is merely on its way. No release has a field for that."""
     return unprotected_reason == BACKUP_PENDING
-
-
-_TIME_LIMIT = r"time limit of (\d+ days?, )?\d+:\d\d:\d\d reached"
-_NAMELESS_REASON = re.compile(
-    rf"(ended (with code|by signal) \d+(: out of memory)?|{_TIME_LIMIT}|cancelled|not started"
-    r"|cannot start|needs \d+ GPUs?, and \d+ of \d+ (is|are) free|waits for \d+ jobs"
-    r"|GPU \d+(, \d+)* (does not answer|has a fault))(?=$|[ ,:;])"
-)
-
-
-def reason_without_names(reason: str) -> str:
-    """Return the start of a job's reason if that is a known phrase without a name; else empty."""
-    return found[0] if (found := _NAMELESS_REASON.match(reason)) else ""

@@ -1,7 +1,7 @@
 """Reads a cluster through one agent."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Self, cast
@@ -13,7 +13,6 @@ from esnode.base.inputs.names import fold_name
 from esnode.client import AgentEndpoint, fetch_status, request_document
 from esnode.client.routes import fetch
 from esnode.model.routes.cluster import CLUSTER_EVENTS, CLUSTER_STATUS
-from esnode.model.routes.jobs import CLUSTER_JOBS
 from esnode.model.uncoded_text import event_code
 from esnode.sdk.base.context import read_power, read_rack_power
 from esnode.sdk.base.errors import InvalidRequest, Rejected, translated
@@ -124,10 +123,34 @@ class Agent:
         return [limit for limit in limits if include_ended or limit["state"] not in OVER]
 
     @translated()
-    def jobs(self, *, include_ended: bool = False) -> "JobListing":
-        """Return the jobs of all nodes. The agent caches the listing for a second or more."""
-        query = {"standalone": True, "all": include_ended}
-        listing = fetch(self.endpoint, CLUSTER_JOBS, query=query, timeout_seconds=_LISTING_SECONDS)
+    def jobs(
+        self,
+        *,
+        include_ended: bool = False,
+        users: Collection[str] = (),
+        states: Collection[str] = (),
+        name: str = "",
+    ) -> "JobListing":
+        """Return the jobs of all nodes. The agent caches the listing for a second or more.
+
+        Args:
+            include_ended: also list the jobs that have ended. `states` implies this.
+            users: only the jobs of these users.
+            states: only the jobs in these states, as for `esnode jobs --state`.
+            name: only the jobs whose name contains this text, or matches this pattern.
+        """
+        from esnode.sdk.jobs.job_filter import JobFilter
+        from esnode.sdk.jobs.jobs import fetch_cluster_jobs
+
+        if isinstance(users, str) or isinstance(states, str):
+            raise InvalidRequest('users and states take a list, such as ["ada"]')
+        listing = fetch_cluster_jobs(
+            self.endpoint,
+            is_all=include_ended or bool(states),
+            timeout_seconds=_LISTING_SECONDS,
+            may_be_standalone=True,
+            wanted=JobFilter(frozenset(users), frozenset(states), name),
+        )
         return cast("JobListing", listing)  # the released type has fewer keys
 
     @translated()

@@ -21,6 +21,7 @@ from cluster.status.conditions import (
     SHARED_VOLUME_PREFIX,
     ConditionDocument,
     ConditionKind,
+    coded_text_of,
 )
 from esnode.base.clock import monotonic_seconds
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
@@ -73,6 +74,10 @@ _OVERLOAD_CODES = (
 _STATUS = "Run `esnode status` on {node}."
 _POWER = "Run `esnode power status --rack {rack}`."
 _SHARED_VOLUME_STEP = "Free space on that volume, or enlarge it. Jobs of several nodes may use it."
+_ONLY_OBSERVED = (
+    "The budget is only observed (shadow mode), so no node has a cap. `esnode power status --rack "
+    '{rack}` predicts the cost of enforcing it with power_control = "enforce".'
+)
 _DRAIN = "`esnode cluster drain {node}`"
 _DOMAIN = "`esnode power status {node}` shows each node and the cause."
 """The alert of a row or another power domain has the domain's ID as its node."""
@@ -228,10 +233,14 @@ def is_abridged(node: MemberStatus) -> bool:
         return True
     return any(
         condition["kind"] == _K.CONDITION_IGNORED  # gossip cuts its subject
-        or (condition["kind"] not in ROUTINE_KINDS and condition["message"] == traits.summary)
+        or (condition["kind"] not in ROUTINE_KINDS and _lacks_message(condition))
         for condition in node["conditions"] or ()
-        if (traits := KIND_TRAITS.get(condition["kind"]))
+        if condition["kind"] in KIND_TRAITS
     )
+
+
+def _lacks_message(condition: ConditionDocument) -> bool:
+    return condition["message"] == coded_text_of(condition)
 
 
 def _lacks_ignore_line(node: MemberStatus) -> bool:
@@ -264,6 +273,11 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
     now = datetime.fromisoformat(status["generated_at"]).timestamp()
     alerts = [alert for node in status["nodes"] for alert in _node_alerts(node, now)]
     loading_racks = domain_racks(status)
+    observed_racks = {
+        rack["id"]
+        for rack in status["racks"]
+        if "verdict" in rack and rack["verdict"]["protection"] == "shadow"
+    }
     listed = from_conditions | {alert["code"] for alert in alerts}
     for warning in status["warnings"]:
         code = warning["code"]
@@ -276,6 +290,8 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
             text = warning["text"]
             age = warning["since_seconds"]
             alerts.append(make_alert(severity, code, node, rack, "", text, age))
+            if code == WarningCode.RACK_OVER_BUDGET and subject in observed_racks:
+                alerts[-1]["next_step"] = _ONLY_OBSERVED.format(rack=subject)
             if code.startswith("domain-"):
                 alerts[-1] |= {"domain": subject, "racks": loading_racks.get(subject, [])}
     alerts.sort(key=importance)

@@ -40,7 +40,13 @@ from esnode.views.text.power.node_power import (
     limit_fault,
     node_power_label,
 )
-from esnode.views.text.power.states import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
+from esnode.views.text.power.states import (
+    GRADE_WORDS,
+    STATE_WORDS,
+    has_stale_demand,
+    headroom_parts,
+    state_of_slot,
+)
 from esnode.views.text.power.verdict import coverage_lines, power_text, work_lines
 from esnode.views.text.tables import fields
 from esnode.views.text.tables.columns import ALWAYS, Column, watts_word
@@ -329,6 +335,15 @@ def _slot_draw_column() -> Column[SlotStatus]:
     return replace(column, write=write)
 
 
+def _slot_demand_column() -> Column[SlotStatus]:
+    column: Column[SlotStatus] = _watts_column("DEMAND", "demand_watts", keeps=12)
+
+    def write(row: SlotStatus, units: Units) -> str:
+        return column.write(row, units) + ("?" if has_stale_demand(row) else "")
+
+    return replace(column, write=write)
+
+
 def _node_name(row: SlotStatus) -> str:
     known = row.get("node")
     if known is None and row.get("node_id"):
@@ -355,7 +370,7 @@ SLOT_COLUMNS: tuple[Column[SlotStatus], ...] = (
     _slot_draw_column(),
     _watts_column("CAP", "cap_watts", keeps=17),
     _watts_column("SHARE", _share, keeps=13),
-    _watts_column("DEMAND", "demand_watts", keeps=12),
+    _slot_demand_column(),
     _watts_column("FLOOR", "floor_watts", keeps=6),
     fields.numeric("PRIO(0=TOP)", "priority", keeps=8),
     fields.text("STATE", _state, keeps=ALWAYS),

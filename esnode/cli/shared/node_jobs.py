@@ -18,7 +18,7 @@ def note_abandoned_jobs(endpoint: AgentEndpoint, node_id: str, name: str) -> Non
     from esnode.client import AgentRefused
 
     try:
-        listing = fetch_cluster_jobs(endpoint, is_all=True, timeout_seconds=_TIMEOUT_SECONDS)
+        listing = fetch_cluster_jobs(endpoint, is_all=False, timeout_seconds=_TIMEOUT_SECONDS)
     except AgentRefused as error:
         if error.status != 404:  # an agent that runs no jobs
             note(f"warning: the jobs of {name} are unknown: {error}")

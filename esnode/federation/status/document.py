@@ -68,7 +68,12 @@ from esnode.model.releases import parse_release
 from esnode.model.routes.cluster import CLUSTER_STATUS, RACK_STATUS
 from esnode.model.totals import sum_if_complete
 from esnode.power.report.cause import cause_in
-from esnode.power.report.rack_verdict import describe_work, verdict_of_summary, work_of_nodes
+from esnode.power.report.rack_verdict import (
+    describe_work,
+    verdict_of_summary,
+    with_prediction,
+    work_of_nodes,
+)
 from esnode.power.report.status import BudgetConsumers
 
 if TYPE_CHECKING:
@@ -480,7 +485,7 @@ def _verdict(snapshot: ClusterSnapshot, row: RackRow, nodes: Sequence[NodeRow]) 
         binding = (one for one in snapshot.domains if rack in one["racks"] and one["is_binding"])
         if "cause" not in verdict and (cause := next(filter(None, map(cause_in, binding)), None)):
             verdict["cause"] = cause
-        return verdict
+        return with_prediction(verdict, row.state.power)
 
     # Without a verdict from the rack, derive one from its totals and its work.
     if row.source == "summary":

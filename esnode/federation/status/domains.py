@@ -36,6 +36,7 @@ def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> D
         "limit_watts": limit["watts"] if limit else None,
         "is_fallback": limit is not None and limit["id"] == FALLBACK_ID,
         "draw_watts": draw["watts"],
+        "highest_draw_watts": draw.get("highest_watts"),
         "is_draw_complete": draw["is_complete"],
         "is_draw_estimated": draw["is_estimated"],
         "caps_watts": domain["caps_watts"],
@@ -76,6 +77,7 @@ def divided_summaries(
             "peak_watts": whole.peak_watts,
             "limit_watts": None,
             "draw_watts": sum(draws) if draws else None,
+            "highest_draw_watts": _highest_watts(parts) if has_all_parts else None,
             "is_draw_complete": has_all_parts and all(part["is_draw_complete"] for part in parts),
             "is_draw_estimated": any(part.get("is_draw_estimated") for part in parts),
             "caps_watts": None if caps is None else round(caps),
@@ -87,6 +89,15 @@ def divided_summaries(
         }
 
     return list(map(summarize, divided.values()))
+
+
+def _highest_watts(parts: Sequence[DomainSummary]) -> int | None:
+    watts = [
+        part["draw_watts"] if part["is_draw_complete"] else part.get("highest_draw_watts")
+        for part in parts
+    ]
+    is_needed = not all(part["is_draw_complete"] for part in parts)
+    return sum(filter(None, watts)) if is_needed and None not in watts else None
 
 
 def usable_watts(rack: str, own_watts: int | None, domains: Sequence[DomainStatus]) -> int | None:

@@ -4,6 +4,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from cluster.status.conditions import ConditionKind
+from esnode.model.coded_reasons import Why, WhyCode
 from esnode.model.readings.snapshot import Snapshot
 
 
@@ -14,10 +15,9 @@ class FaultyGpus(NamedTuple):
     is_lost: bool
 
     @property
-    def running_text(self) -> str:
+    def why(self) -> Why:
         """The reason of a job that still runs."""
-        fault = "does not answer" if self.is_lost else "has a fault"
-        return f"GPU {self.names} {fault}; the job may be stuck"
+        return Why.of(WhyCode.GPU_LOST if self.is_lost else WhyCode.GPU_FAULTY, gpus=self.names)
 
     @property
     def ended_text(self) -> str:

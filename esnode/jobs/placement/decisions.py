@@ -17,6 +17,7 @@ from esnode.jobs.model.records import StopPurpose
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.placement.rules.queue_report import Group
 from esnode.jobs.process.adapters import JobAllocation
+from esnode.model.coded_reasons import Why
 from esnode.model.documents.jobs import JobExplanation
 from esnode.model.readings.snapshot import Snapshot
 
@@ -108,6 +109,8 @@ class SchedulingResult:
     """Proposed preemptions, subject to the guardrails."""
     waits: Mapping[JobId, tuple[str, ...]] = field(default_factory=dict)
     """Pending reasons, by job."""
+    wait_codes: Mapping[JobId, Why] = field(default_factory=dict)
+    """The code of each job's first reason, if it has one."""
 
 
 class QueueStanding(NamedTuple):

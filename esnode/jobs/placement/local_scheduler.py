@@ -69,6 +69,7 @@ from esnode.jobs.placement.rules.queue_report import USERS_MAX, Group, report_te
 from esnode.jobs.placement.rules.queueing import RESERVATIONS_MAX
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.process.adapters import JobAllocation
+from esnode.model.coded_reasons import Why, WhyCode
 from esnode.model.documents.jobs import GpuModelSpeed, JobExplanation
 from esnode.model.job_states import Phase
 from esnode.model.readings.snapshot import Snapshot
@@ -78,12 +79,18 @@ _PREEMPTION_OFF = "control_preemption is off"
 PREEMPTIONS_KEPT = 200
 
 
+_AWAITS_JOBS = Why.of(WhyCode.AWAITS_JOBS)
+_USER_LIMIT = Why.of(WhyCode.USER_LIMIT)
+_SWEEP_LIMIT = Why.of(WhyCode.SWEEP_LIMIT)
+
+
 class _Candidates(NamedTuple):
     """The queued jobs, as one pass sees them."""
 
     jobs: list[tuple[Job, ResourceRequest]]
     waits: dict[JobId, tuple[str, ...]]
     """The reasons of the jobs that are held back, or wait for a retry."""
+    codes: dict[JobId, Why]
     stand_ins: dict[JobId, JobId]
     """For a job too far back in its group to get a GPU: an earlier job with the same reasons."""
 
@@ -224,7 +231,7 @@ class LocalScheduler:
 
         machine = self.update_queue(job_table, snapshot, now)
         assert machine is not None
-        jobs, waits, stand_ins = self._candidates(job_table, machine, now)
+        jobs, waits, codes, stand_ins = self._candidates(job_table, machine, now)
         ready = self.queue.in_order(jobs, now)
         history = self._history()
         no_preemption_reason = self.why_no_preemption()
@@ -256,8 +263,10 @@ class LocalScheduler:
                     preemptions.append(self._follow_room(decision, job_table, age_seconds))
                 case Placed() if job_id in over_limit:
                     waits[job_id] = (over_limit[job_id],)
+                    codes[job_id] = _USER_LIMIT
                 case Placed() if job_id in early:
                     waits[job_id] = ("waiting for its turn on a GPU that has just become shared",)
+                    codes[job_id] = Why.of(WhyCode.AWAITS_TURN)
                 case Placed():
                     self._preempting_nodes.pop(job_id, None)
                     starts.append(self._start_of(decision, machine, snapshot))
@@ -266,12 +275,14 @@ class LocalScheduler:
                     waits[job_id] = decision.lines + why_not_preempted(
                         priorities[job_id], machine, job_table, history, self.policy, now, why_off
                     )
+                    codes[job_id] = decision.why or Why.of(WhyCode.AWAITS_TURN)
                 case Preempt():
                     room = preemption_request_of(decision, job_table, age_seconds=age_seconds)
                     preemptions.append(room)
                     waits[job_id] = (
                         (f"waits to preempt {room.victims_shown}",) if room else decision.lines
                     )
+                    codes[job_id] = Why.of(WhyCode.AWAITS_PREEMPTION)
         # Plan again with preemption allowed, so that a waiting job can say what it would preempt.
         if not may_preempt and not why_off:
             preemptions += [
@@ -280,8 +291,11 @@ class LocalScheduler:
                 if isinstance(decision, Preempt) and JobId(decision.job) in waits
             ]
         waits |= {job: waits[other] for job, other in stand_ins.items() if other in waits}
+        codes |= {job: codes[other] for job, other in stand_ins.items() if other in codes}
         requests = tuple(request for request in preemptions if request is not None)
-        return SchedulingResult(starts=tuple(starts), preemptions=requests, waits=waits)
+        return SchedulingResult(
+            starts=tuple(starts), preemptions=requests, waits=waits, wait_codes=codes
+        )
 
     def has_room_requests(self) -> bool:
         """Whether a pass has work although no job is queued."""
@@ -302,8 +316,9 @@ class LocalScheduler:
 
     def _candidates(self, job_table: JobTable, machine: NodeCapacity, now: float) -> _Candidates:
         """Select the queued jobs that a pass considers."""
-        candidates = _Candidates([], {}, {})
-        held_back = {**self.queue.why_limited(), **self.queue.cluster.why_held_back()}
+        candidates = _Candidates([], {}, {}, {})
+        limited = self.queue.why_limited()
+        held_back = {**limited, **self.queue.cluster.why_held_back()}
         by_group: dict[str, list[JobId]] = {}
         for job in sorted(job_table.held(Phase.QUEUED), key=queue_age_key):
             place = self.queue.place_of(job.id)
@@ -312,10 +327,17 @@ class LocalScheduler:
                 candidates.waits[job.id] = (reason,)
             elif job.id in held_back:
                 candidates.waits[job.id] = (held_back[job.id],)
+                if job.awaits_predecessors:
+                    candidates.codes[job.id] = _AWAITS_JOBS
+                elif held_back[job.id] == limited.get(job.id):
+                    is_at_most = job.id in self.queue.at_most.reasons
+                    candidates.codes[job.id] = _SWEEP_LIMIT if is_at_most else _USER_LIMIT
             elif job.awaits_predecessors:
                 candidates.waits[job.id] = ("waits for other jobs",)
+                candidates.codes[job.id] = _AWAITS_JOBS
             elif (delay_seconds := retry_in_seconds(job, now)) > 0.0:
                 candidates.waits[job.id] = (f"retrying in {delay_seconds:.0f} s: {job.reason}",)
+                candidates.codes[job.id] = Why.of(WhyCode.AWAITS_RETRY)
             elif len(alike) > len(machine.gpus) + RESERVATIONS_MAX:
                 candidates.stand_ins[job.id] = alike[-1]
             else:

@@ -44,7 +44,7 @@ def preemption_request_of(
             PreemptionTarget(
                 job=job.id,
                 purpose=StopPurpose.REQUEUE if job.spec.may_run_again else StopPurpose.END,
-                reason=f"preempted for {shown(waiting_job)} ({victim.level})",
+                reason=f"preempted for {shown(waiting_job)}",
                 promised_by_unix_seconds=victim.promised_at_seconds or 0.0,
                 level=victim.level,
                 owner=job.owner.user or str(job.owner.uid),

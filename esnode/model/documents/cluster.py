@@ -196,6 +196,8 @@ class _DomainTotals(TypedDict):
     is_fallback: NotRequired[bool]
     """Whether that limit is the fallback."""
     draw_watts: int | None
+    highest_draw_watts: NotRequired[int | None]
+    """The `highest_watts` of the domain's `DomainDraw`."""
     is_draw_complete: bool
     is_draw_estimated: NotRequired[bool]
     caps_watts: int | None

@@ -1,6 +1,6 @@
 """A power domain's draw, as every view, alert and record states it."""
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 DrawSource = Literal["rack meter", "node meters", "estimate"]
 
@@ -10,6 +10,9 @@ class DomainDraw(TypedDict):
 
     watts: int | None
     """The domain's meter, or else its reporting nodes and its static loads."""
+    highest_watts: NotRequired[int | None]
+    """While the draw is not complete: the draw if each silent node uses its whole last cap. Null
+    if that is unknown."""
     source: DrawSource | None
     is_complete: bool
     """Otherwise some node's draw is unknown, and `watts` is a lower bound."""

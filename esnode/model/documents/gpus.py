@@ -34,10 +34,16 @@ class GpuRow(TypedDict):
     job) or ``closed``. Absent if unknown."""
     why_not_free: NotRequired[str | None]
     """Why a reserved or closed GPU takes no job."""
+    why_code: NotRequired[str]
+    """The [code](codes.md) of `why_not_free`."""
+    why_fields: NotRequired[dict[str, int | str]]
+    """The fields that the code's wording names."""
     is_shared: NotRequired[bool]
     """Set if the GPU's jobs were submitted with `--shared`."""
     shared_left_bytes: NotRequired[int | None]
     """For such a GPU, the most memory that one more job may declare."""
+    is_room_claimed: NotRequired[bool]
+    """Set if a waiting job keeps that room, or a part of it, from the jobs behind it."""
     is_ignored: NotRequired[bool]
     """Set if the GPU is down or faulty, and `ignore_conditions` or its drain accepts that."""
     ignored_conditions: NotRequired[list[str]]

@@ -68,6 +68,10 @@ class JobSummary(_JobFields):
 
     result: str | None
     reason: str
+    reason_code: NotRequired[str | None]
+    """The [code](codes.md) of an ended job's reason."""
+    reason_fields: NotRequired[dict[str, int | str]]
+    """The fields that the code's wording names."""
     progress_lost: NotRequired[str | None]
     progress_lost_at: NotRequired[str | None]
     is_resumable: NotRequired[bool]
@@ -241,6 +245,18 @@ class ListedJobRow(_JobFields):
 
     why: str
     """Why the job waits, or why it ended."""
+    why_code: NotRequired[str]
+    """The [code](codes.md) of `why`, if it has one."""
+    why_fields: NotRequired[dict[str, int | str]]
+    """The fields that the code's wording names."""
+    requeued_at: NotRequired[str | None]
+    """Since when a job that has run before waits again."""
+    is_preempted: NotRequired[bool]
+    """Set while a job waits after a preemption."""
+    sweep_count: NotRequired[int]
+    """With `fold=1`: the row stands for this many jobs of a sweep, and shows the first."""
+    do_reasons_differ: NotRequired[bool]
+    """Set if `why` is not the reason of all those jobs."""
     power_watts: NotRequired[float | None]
     speed_ratio: NotRequired[float | None]
     limited_by: NotRequired[str | None]
@@ -296,6 +312,22 @@ class JobListSource(TypedDict):
     """The jobs for which the node's answer had no room."""
     more_waiting_count: NotRequired[int | None]
     """How many of those are queued."""
+    is_older: NotRequired[bool]
+    """The node's agent cannot filter or count, so `more_count` includes jobs of any kind."""
+
+
+class JobListPart(TypedDict):
+    """The running, the waiting or the ended jobs of a list."""
+
+    part: str
+    job_count: int
+    """The jobs that pass the filters, on all pages."""
+    is_count_complete: bool
+    """False if a node did not answer, or could not count."""
+    has_more: bool
+    """Whether jobs follow the listed ones."""
+    next_cursor: str | None
+    """The `cursor` of the next page. A folded list has none."""
 
 
 class ClusterJobList(TypedDict):
@@ -304,6 +336,9 @@ class ClusterJobList(TypedDict):
     schema: str
     jobs: list[ClusterJob]
     nodes: list[JobListSource]
+    parts: NotRequired[list[JobListPart]]
+    filters: NotRequired[list[str]]
+    """The filters that were applied. Those by name are not, for a caller who may not see names."""
     warning: NotRequired[str | None]
     """Why a member lists only its own jobs."""
     is_discovering: NotRequired[bool]

@@ -51,6 +51,16 @@ class VerdictCause(TypedDict):
     """What the fault withholds from the other nodes, if that is known."""
 
 
+class VerdictPrediction(TypedDict):
+    """What enforcing the budget would do to the load of this moment."""
+
+    slowdown_ratio: float | None
+    """Null without GPU work, or if the rack's agents are older."""
+    lowest_cap_watts: int
+    highest_cap_watts: int
+    """Of one node, as is the lowest."""
+
+
 class VerdictPower(TypedDict):
     """Whether the rack is protected, and its watts. Null is unknown or not set."""
 
@@ -68,7 +78,8 @@ class VerdictPower(TypedDict):
     is_fallback: NotRequired[bool]
     """Whether that limit is the fallback."""
     draw_watts: int | None
-    """This and the next four keys are those of the rack's `DomainDraw`."""
+    """This and the next five keys are those of the rack's `DomainDraw`."""
+    highest_draw_watts: NotRequired[int | None]
     is_draw_complete: bool
     is_draw_estimated: bool
     headroom_watts: NotRequired[int | None]
@@ -81,6 +92,8 @@ class VerdictPower(TypedDict):
     """The rack's members that do not report."""
     cause: NotRequired[VerdictCause]
     """Present if repairing a node would give the jobs more power."""
+    prediction: NotRequired[VerdictPrediction]
+    """Present in shadow mode, if the rack's demand is known."""
 
 
 class VerdictWork(TypedDict):

@@ -7,7 +7,7 @@ mode*, the node writes no limits, and the status predicts them instead.
 """
 
 from collections.abc import Mapping
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId, RackId
@@ -104,7 +104,7 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         floor_watts=None if governor is None else governor.floor_watts,
         lowest_watts=None if discovered_devices is None else discovered_devices.lowest_watts,
         highest_watts=None if discovered_devices is None else discovered_devices.highest_watts,
-        shadow_rack=partial(_shadow_rack, controller),
+        shadow_rack=cache(partial(_shadow_rack, controller)),
         may_raise_limits=deps.settings.may_raise_limits and not deps.settings.is_observing,
         is_raise_waiting=devices is not None and devices.policy.keeps_originals,
         is_diskless=deps.settings.is_diskless,
@@ -324,7 +324,9 @@ def rack_power_of(controller: PowerController) -> RackBudgetSummary:
     )
     slots = domain["slots"] if domain else []
     caps = [watts for slot in slots if (watts := slot.get("predicted_cap_watts"))]
+    prediction = domain["verdict"].get("prediction") if domain and "verdict" in domain else None
     return RackBudgetSummary(
+        predicted_slowdown_ratio=prediction["slowdown_ratio"] if prediction else None,
         is_shadow=domain is not None and is_only_observed(domain),
         predicted_cap_min_watts=min(caps, default=None),
         predicted_cap_max_watts=max(caps, default=None),

@@ -98,10 +98,19 @@ def _loads(
         elif slot.is_static:
             yield Load(None, assumed_watts=slot.floor_watts, is_bounded=True)
         elif slot.node_id is not None and slot.node_id not in config.retired_nodes:
-            yield Load(None)
+            yield _silent_load(reports.get(slot.node_id))
 
     # A node without a slot draws power too.
     accounted = {*reported, *config.retired_nodes, *(slot.node_id for slot in config.slots)}
     for node_id, report in reports.items():
         if node_id not in accounted and not report.has_left:
-            yield Load(None)
+            yield _silent_load(report)
+
+
+def _silent_load(report: PeerPowerReport | None) -> Load:
+    """A node's caps stay in force without its agent."""
+    if report is None:
+        return Load(None)
+    is_capped = report.cap_watts is not None and not (report.is_unset or report.is_observing)
+    watts = report.cap_watts if is_capped else report.highest_watts
+    return Load(None, highest_watts=None if watts is None else round(watts))

@@ -7,12 +7,15 @@ Gossip lacks the GPUs' ranges, so every GPU is assumed to have the range of this
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.power.ledger.layout import Layout
 from cluster.status.model import GpuDigest, NodeState
+from esnode.model.documents.verdict import VerdictPrediction
 from esnode.model.readings.limits import LimitRange
 from esnode.model.readings.snapshot import Snapshot
 from esnode.model.speed_curves import LOAD_CURVES, Points
@@ -36,7 +39,8 @@ class ShadowEffect(NamedTuple):
     """Over the best fixed limits."""
 
 
-class ShadowRack(NamedTuple):
+@dataclass(frozen=True)
+class ShadowRack:
     """A rack's budget and present demand."""
 
     layout: Layout
@@ -48,11 +52,26 @@ class ShadowRack(NamedTuple):
 
     def forecast(self) -> Forecast:
         """Return the forecast of the present demand."""
+        return self._forecast
+
+    @cached_property
+    def _forecast(self) -> Forecast:
         return forecast(Setting(self.layout, self.budget_watts, self.peak_watts), self.demands)
 
     def caps(self) -> dict[str, int]:
         """Return each known node's cap, by slot."""
         return self.forecast().caps()
+
+    def prediction(self) -> VerdictPrediction | None:
+        """Return the caps and the slowdown, as a verdict has them; None if no node is known."""
+        if not (caps := self.caps().values()):
+            return None
+        slowdown = self._forecast.slowdown_ratio(self._forecast.planned)
+        return {
+            "slowdown_ratio": None if slowdown is None else round(slowdown, 4),
+            "lowest_cap_watts": min(caps),
+            "highest_cap_watts": max(caps),
+        }
 
     def effects(self) -> dict[str, ShadowEffect]:
         """Return the effect with the site's limits `kept` and `lifted`; empty without work."""

@@ -14,7 +14,7 @@ from typing import cast
 from cluster.base.members import PRESUMED_UP_STATES, MemberState
 from cluster.power.domain_ids import domain_argument
 from cluster.power.feeds import FALLBACK_ID
-from cluster.status.model import RackState, count_of
+from cluster.status.model import RackBudgetSummary, RackState, count_of
 from cluster.status.unmet import UnmetKind
 from cluster.status.work import NamedJob, WorkDigest, add_work
 from esnode.model.documents.cluster import DomainSummary
@@ -24,6 +24,7 @@ from esnode.model.documents.verdict import (
     RackVerdict,
     VerdictJob,
     VerdictPower,
+    VerdictPrediction,
     VerdictWork,
 )
 from esnode.model.domain_draw import bound_of, exceeded_bound
@@ -48,6 +49,7 @@ def verdict_of_domain(domain: DomainStatus, work: VerdictWork) -> RackVerdict:
         "limit_watts": limit["watts"] if limit else None,
         "is_fallback": limit is not None and limit["id"] == FALLBACK_ID,
         "draw_watts": draw["watts"],
+        "highest_draw_watts": draw.get("highest_watts"),
         "is_draw_complete": draw["is_complete"],
         "is_draw_estimated": draw["is_estimated"],
         "headroom_watts": draw["headroom_watts"],
@@ -180,7 +182,20 @@ def verdict_of_summary(
     bound_watts = bound_of(verdict)
     if bound_watts is not None and verdict["draw_watts"] is not None:
         verdict["headroom_watts"] = bound_watts - verdict["draw_watts"]
-    return _with_work(verdict, work)
+    return with_prediction(_with_work(verdict, work), power)
+
+
+def with_prediction(verdict: RackVerdict, power: RackBudgetSummary) -> RackVerdict:
+    """Add what another rack in shadow mode has predicted for itself."""
+    lowest_watts, highest_watts = power.predicted_cap_min_watts, power.predicted_cap_max_watts
+    if verdict["protection"] != "shadow" or not (lowest_watts and highest_watts):
+        return verdict
+    prediction: VerdictPrediction = {
+        "slowdown_ratio": power.predicted_slowdown_ratio,
+        "lowest_cap_watts": round(lowest_watts),
+        "highest_cap_watts": round(highest_watts),
+    }
+    return {**verdict, "prediction": prediction}
 
 
 def work_of_nodes(nodes: Sequence[tuple[str, WorkDigest | None]]) -> VerdictWork:

@@ -225,6 +225,9 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
     _add_limits(document, status, config)
     if is_own_rack:
         verdict = verdict_of_domain(document, _rack_work(status, config))
+        shadow = status.shadow_rack() if verdict["protection"] == "shadow" else None
+        if shadow and (prediction := shadow.prediction()):
+            verdict["prediction"] = prediction
         if "cause" not in verdict and (cause := cause_above(status)):
             verdict["cause"] = cause
         document["verdict"] = verdict

@@ -16,6 +16,7 @@ from esnode.model.job_states import FINISHED_PHASES, Phase
 from esnode.model.routes.jobs import CLUSTER_JOBS, JOB, NODE_JOBS
 from esnode.model.routes.migration import JOB_TRACE
 from esnode.sdk.base.errors import InvalidRequest, Rejected
+from esnode.sdk.jobs.job_filter import EVERY_JOB, JobFilter
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -70,7 +71,7 @@ def fetch_cluster_jobs(
     timeout_seconds: float,
     may_be_standalone: bool = False,
     job_id: str = "",
-    user: str = "",
+    wanted: JobFilter = EVERY_JOB,
 ) -> ClusterJobList:
     """Return the jobs of all nodes.
 
@@ -78,17 +79,15 @@ def fetch_cluster_jobs(
         is_all: include finished jobs.
         may_be_standalone: outside a cluster, list this node's jobs instead of failing.
         job_id: the agent may leave out all other jobs.
-        user: the agent may leave out other users' jobs.
+        wanted: only these jobs.
     """
     from esnode.client.routes import fetch
 
     query = {"standalone": may_be_standalone, "all": is_all, "job": job_id or None}
-    return fetch(
-        endpoint,
-        CLUSTER_JOBS,
-        query={"user": user or None, **query},
-        timeout_seconds=timeout_seconds,
-    )
+    query |= wanted.query
+    listing = fetch(endpoint, CLUSTER_JOBS, query=query, timeout_seconds=timeout_seconds)
+    # The agent applies no filter by name for a caller who sees only their own names.
+    return listing | {"jobs": wanted.select(listing["jobs"])} if wanted != EVERY_JOB else listing
 
 
 def user_of(job: JobIdentity) -> str:

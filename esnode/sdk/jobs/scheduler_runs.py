@@ -8,6 +8,7 @@ from esnode.model.documents.migrations import SchedulerStatus
 from esnode.model.routes.jobs import CLUSTER_JOBS
 from esnode.model.routes.migration import SCHEDULER
 from esnode.model.routes.route import Query, Route
+from esnode.sdk.jobs.job_filter import NO_OWN_JOB
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -43,7 +44,7 @@ def find_runs(endpoint: "AgentEndpoint", text: str) -> list[ListedJobRow]:
     """Return a row for each node on which the job runs or recently ran, oldest first."""
     if not _JOB_ID.fullmatch(text):
         return []
-    listing = fetch_optional(endpoint, CLUSTER_JOBS, {"all": True})
+    listing = fetch_optional(endpoint, CLUSTER_JOBS, {"all": True, "job": NO_OWN_JOB})
     source = listing or fetch_scheduler(endpoint)
     jobs: Sequence[ListedJobRow] = source["jobs"] if source else ()
     runs = [job for job in jobs if job.get("scheduler") and job["id"] == text]

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, cast
 
 from esnode.base.clock import unix_seconds
 from esnode.model.documents.cluster import Alert, ClusterStatus
+from esnode.model.documents.jobs import ClusterJobList
 from esnode.model.documents.overview import NodeOverview
 from esnode.model.documents.power import NodePowerStatus
 from esnode.model.documents.status import NodeStatus
@@ -66,13 +67,19 @@ EFFICIENCY = Query.of(control_routes.EFFICIENCY)
 EVENTS = Query.of(node_routes.GPU_EVENTS)
 CLUSTER = Query.of(cluster_routes.CLUSTER_STATUS)
 CLUSTER_GPUS = Query.of(job_routes.CLUSTER_GPUS)
-CLUSTER_JOBS = Query.of(job_routes.CLUSTER_JOBS, query={"all": True})
+_JOB_ROWS: routes.Query = {"all": True, "limit": "200"}
+CLUSTER_JOBS = Query.of(job_routes.CLUSTER_JOBS, query={**_JOB_ROWS, "fold": True})
 DISCONNECTED = "disconnected"
 """The error code of a query whose `ssh` or `kubectl` connection failed."""
 MACHINE: Query[NodeOverview] = Query("machine", "", seconds=REFRESH_SECONDS)
 """The node overview, which is read without the agent."""
 JOB_LOG = "job-log"
 """The schema of a query for a job's output; the path is the job's id."""
+
+
+def jobs_of_node(name: str) -> Query[ClusterJobList]:
+    """Return the query of one node's jobs."""
+    return Query.of(job_routes.CLUSTER_JOBS, query={**_JOB_ROWS, "node": name, "fold": True})
 
 
 @dataclass

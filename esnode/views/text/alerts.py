@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from cluster.status.conditions import ConditionKind
 from esnode.model.codes import warning_code_of
 from esnode.model.documents.cluster import Alert
+from esnode.model.hidden_names import HIDDEN
 from esnode.views.text.cluster_text import cell_text
 from esnode.views.text.sentences import sentence
 
@@ -62,6 +63,6 @@ def alert_text(alert: Alert) -> str:
     """Return an alert's message, with its subject unless the message names it."""
     message = cell_text(alert["message"])
     subject = alert["subject"]
-    is_named = not subject or subject in message or message.startswith("GPU ")
+    is_named = subject in ("", HIDDEN) or subject in message or message.startswith("GPU ")
     names = (subject, alert["node"], alert["rack"])
     return sentence(message, names) + ("" if is_named else f" ({cell_text(subject)})")

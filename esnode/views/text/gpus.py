@@ -24,7 +24,12 @@ def sharing_text(gpu: GpuRow) -> str:
     if not gpu.get("is_shared"):
         return ""
     left = gpu.get("shared_left_bytes")
-    return "shared, room unknown" if left is None else f"shared, {room_size(left)} left"
+    if left is None:
+        return "shared, room unknown"
+    text = f"shared, {room_size(left)} left"
+    if gpu.get("is_room_claimed"):
+        return f"{text}, which a waiting job keeps from the jobs behind it"
+    return text
 
 
 def _jobs_text(gpu: GpuRow) -> str | None:

@@ -5,12 +5,17 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from esnode.base.inputs.names import fold_name
+from esnode.jobs.model.list_filter import SEARCH_CHARACTERS_MAX
 
 MAP_MEASURES = ("draw", "heat", "use")
 CHART_SECONDS = {"15m": 900, "3h": 10_800, "24h": 86_400, "7d": 604_800}
 """The periods that a chart can show, by their name in the address."""
 USAGE_SECONDS = {"24h": 86_400, "7d": 604_800, "30d": 2_592_000}
-_LIST_CHOICES = {"gpus": ("all", "free"), "jobs": ("all", "failed"), "events": ("cluster", "all")}
+_LIST_CHOICES = {
+    "gpus": ("all", "free"),
+    "jobs": ("all", "running", "waiting", "ended", "failed"),
+    "events": ("cluster", "all"),
+}
 """The pages that are lists, with the values of their parameter `show`, the default first."""
 _TEXT_CHARACTERS_MAX = 400
 
@@ -30,6 +35,10 @@ class Address(NamedTuple):
     """Which rows a list has."""
     user: str = ""
     """Of the job list: only this user's jobs."""
+    name: str = ""
+    """Of the job list: only the names that contain this text, or match this pattern."""
+    cursor: str = ""
+    """Of the job list: where the previous page ended."""
     before: int = 0
     """Of the event list: only events before this Unix time in milliseconds."""
 
@@ -49,11 +58,14 @@ class Address(NamedTuple):
         if (view := texts.get("view", "")) in _LIST_CHOICES:
             choices = _LIST_CHOICES[view]
             before = texts.get("before", "") if view == "events" else ""
+            of_jobs = texts if view == "jobs" else {}
             return cls(
                 view,
                 rack=rack,
                 show=texts["show"] if texts.get("show") in choices else choices[0],
-                user=texts.get("user", "") if view == "jobs" else "",
+                user=of_jobs.get("user", ""),
+                name=of_jobs.get("name", "").strip()[:SEARCH_CHARACTERS_MAX],
+                cursor=of_jobs.get("cursor", ""),
                 before=int(before) if before.isascii() and before.isdecimal() else 0,
             )
         if texts.get("job"):
@@ -68,6 +80,7 @@ class Address(NamedTuple):
         """Link to this page with another option, such as `map` or `period`."""
         subject = {self.page: self.subject} if self.subject else {"view": self.page}
         options = {"rack": self.rack, "period": self.period, "show": self.show, "user": self.user}
+        options["name"] = self.name
         if self.page in ("cluster", "rack"):
             options["map"] = self.measure
         return link(**(options | subject | option))

@@ -184,7 +184,8 @@ def _node_cell(node: MemberStatus, measure: str) -> Cell:
 
 
 def _rack_cell(rack: RackStatus, measure: str) -> Cell:
-    draw = used_ratio(rack["verdict"])
+    # A partial sum would look like a lighter load.
+    draw = used_ratio(rack["verdict"]) if rack["verdict"]["is_draw_complete"] else None
     use = _ratio(rack["gpus"]["busy"], rack["gpus"]["total"])
     celsius = find(rack, "temperature_max_celsius", "value")
     if rack["state"] == "dark":  # its last readings would look current

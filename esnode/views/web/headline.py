@@ -15,6 +15,7 @@ from esnode.views.text.power.cause import absence_remedy, down_text
 from esnode.views.text.power.verdict import (
     capping_text,
     is_slowest_throttled,
+    prediction_text,
     protection_counts,
     protection_level,
 )
@@ -61,6 +62,8 @@ def rack_headline(
         detail = _meaning(worst_racks[0], first_worst_verdict, domains_above(worst_racks[0]))
     else:
         detail = f"{protection_counts(verdicts.values())}."
+        if "shadow" in protections:
+            detail += " In shadow mode, nothing is enforced."
 
     if worst == "no_budget":
         subject_without_verb = subject.rpartition(" ")[0]
@@ -107,7 +110,11 @@ def _meaning(rack: str, verdict: RackVerdict, above: Sequence[DomainSummary]) ->
         case "above_rating":  # the reason begins with a name, whose case must stay
             return f"The breaker can trip: {verdict['reason']}."
         case "shadow":
-            return "The budget is not enforced. `esnode report` predicts what it would gain."
+            predicted = prediction_text(verdict)
+            return (
+                f"The budget is not enforced{predicted and ': '}{predicted}. "
+                "`esnode report` predicts what it would gain."
+            )
         case "no_budget":
             return f"{_shared_bounds_text(above)} Run `esnode power budget set {rack} WATTS`."
         case _:
@@ -141,9 +148,15 @@ class Work(NamedTuple):
     is_complete: bool
     slowest_rack: str
     unused_rack: str
+    predicted_slowdown_ratio: float | None
+    """The highest that a rack in shadow mode predicts."""
+    predicting_rack: str
 
 
-def work_of(verdicts: Mapping[str, RackVerdict]) -> Work:
+def work_of(
+    verdicts: Mapping[str, RackVerdict],
+    binding_domain: Callable[[str], DomainSummary | None] = lambda rack: None,
+) -> Work:
     """Add the counts of the racks, and keep their worst jobs."""
 
     def total(counts: list[int | None]) -> int | None:
@@ -152,13 +165,21 @@ def work_of(verdicts: Mapping[str, RackVerdict]) -> Work:
 
     slowest = max(verdicts, key=lambda rack: verdicts[rack]["worst_slowdown_ratio"] or 0.0)
     longest = max(verdicts, key=lambda rack: verdicts[rack]["longest_unused_seconds"] or 0)
+    predicted = {
+        rack: ratio
+        for rack, verdict in verdicts.items()
+        if "prediction" in verdict
+        and (ratio := verdict["prediction"]["slowdown_ratio"]) is not None
+    }
     return Work(
+        predicted_slowdown_ratio=max(predicted.values(), default=None),
+        predicting_rack=max(predicted, key=predicted.__getitem__, default=""),
         capped_count=total([verdict["capped_job_count"] for verdict in verdicts.values()]),
         throttled_count=total([verdict["throttled_job_count"] for verdict in verdicts.values()]),
         slowdown_ratio=verdicts[slowest]["worst_slowdown_ratio"],
         is_measured=verdicts[slowest]["is_slowdown_measured"],
         slowest_job=verdicts[slowest]["slowest_job"],
-        cause=capping_text(verdicts[slowest]),
+        cause=capping_text(verdicts[slowest], binding_domain(slowest)),
         is_throttled=is_slowest_throttled(verdicts[slowest]),
         unused_count=total([verdict["unused_gpu_count"] for verdict in verdicts.values()]),
         unused_seconds=verdicts[longest]["longest_unused_seconds"],

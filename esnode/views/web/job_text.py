@@ -6,27 +6,38 @@ for its state. `findings` turns such fields into sentences, and the other functi
 by them.
 """
 
+import zlib
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from esnode.base.text import UNKNOWN, duration, percent
+from esnode.jobs.model.list_filter import UNSUCCESSFUL, sweep_pattern
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.documents.verdict import VerdictCause
 from esnode.model.job_states import LIVE_JOB_STATES, JobState
 from esnode.model.readings.clock_causes import GPU_FAULT, HARDWARE_CAUSES
-from esnode.model.uncoded_text import is_time_limit_reason
+from esnode.sdk.jobs.job_filter import states_of
 from esnode.views.text.cluster_text import Units
 from esnode.views.text.jobs.causes import CLOCK_CAUSES, unused_gpus_text
-from esnode.views.text.jobs.table import POWER, job_state, last_known_state
+from esnode.views.text.jobs.queue import sweep_reason
+from esnode.views.text.jobs.table import POWER, has_ended, job_state
 from esnode.views.text.jobs.training import is_stalled, rate_text
 from esnode.views.text.power.cause import cause_remedy, cause_text, limit_source_text
 
 
 def has_failed(job: ClusterJob) -> bool:
     """Whether a job ended before its work was done, and not at a user's request."""
-    if last_known_state(job) in (JobState.FAILED, JobState.INTERRUPTED):
-        return True
-    return last_known_state(job) == JobState.STOPPED and is_time_limit_reason(job["why"])
+    return UNSUCCESSFUL in states_of(job)
+
+
+def row_key(job: ClusterJob) -> str:
+    """Identify a table's row across refreshes. A sweep's row stays when its first job changes."""
+    if "sweep_count" not in job:
+        return f"{job['id']}-{job['node_name']}"
+    kind = (job.get("why_code") or job["why"], job.get("why_fields")) if has_ended(job) else None
+    node = job["node_name"] if "backup" in job else None
+    sweep = (job["user"], sweep_pattern(job["name"]), state_text(job), job["gpu_count"], kind, node)
+    return f"sweep-{zlib.crc32(repr(sweep).encode()):08x}"
 
 
 def speed_text(job: ClusterJob) -> str:
@@ -89,7 +100,14 @@ def findings(job: ClusterJob, fault: VerdictCause | None = None) -> Iterator[tup
     if job["why"] and job["why"] != job_state(job):  # such as "cancelled"
         # A job is "held" when its node is unreachable, and it is known only from a backup.
         level = "warning" if job["state"] == JobState.HELD else "info"
-        yield level, job["why"]
+        yield level, sweep_reason(job, _requeue_text(job) + job["why"])
+
+
+def _requeue_text(job: ClusterJob) -> str:
+    """Say that a waiting job has run before."""
+    if job.get("is_preempted"):
+        return "was preempted; "
+    return "was queued again; " if job.get("requeued_at") else ""
 
 
 def remark(job: ClusterJob, fault: VerdictCause | None = None) -> str:

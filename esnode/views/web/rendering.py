@@ -1,5 +1,6 @@
 """The template environment. Templates format values with the CLI's functions."""
 
+import math
 import re
 import zlib
 from collections.abc import Callable, Mapping
@@ -18,23 +19,27 @@ from esnode.base.text import (
     short_duration,
     size,
 )
-from esnode.model.documents.cluster import ClusterSummary
+from esnode.model.documents.cluster import ClusterSummary, DomainSummary
+from esnode.model.documents.gpus import GpuRow
 from esnode.model.documents.jobs import ClusterJob
-from esnode.model.domain_draw import used_ratio
+from esnode.model.domain_draw import highest_ratio, used_ratio
+from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text.cluster_text import long_watts, partial_count, quantity
 from esnode.views.text.free_gpus import (
     counts_text,
     drain_text,
     health_text,
+    hot_gpus,
     ignored_text,
     state_word,
 )
+from esnode.views.text.gpus import sharing_text
 from esnode.views.text.jobs.queue import start_unix_seconds
 from esnode.views.text.jobs.table import has_ended, is_waiting, job_state, job_title
 from esnode.views.text.power import verdict
 from esnode.views.text.power.currents import amperes_text
 from esnode.views.text.power.draw import of_bound_text
-from esnode.views.text.power.states import usable_prefix
+from esnode.views.text.power.states import has_stale_demand, usable_prefix
 from esnode.views.text.sentences import sentence
 from esnode.views.text.tables import fields
 from esnode.views.text.text import one_line
@@ -46,6 +51,7 @@ from esnode.views.web.bars import power_bar, share_text
 _COMMAND = re.compile("`([^`]+)`")
 _JOB_ID = re.compile(r"(?<![\w/-])[0-7][0-9a-hjkmnp-tv-z]{25}(?![\w/-])")
 """A job's ID that is no part of a path or a name."""
+_WATTS = re.compile(r"(?<=\d) (?=[kM]?W\b)")
 _STATE_LEVELS = {
     **dict.fromkeys(("alive", "healthy", "ok", "running", "succeeded", "enforcing", "free"), "ok"),
     **dict.fromkeys(
@@ -99,7 +105,10 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         of_bound=of_bound_text,
         of_total_bound=_of_total_bound,
         used_ratio=used_ratio,
+        used_range=_used_range,
+        prediction=verdict.prediction_text,
         draw=verdict.draw_text,
+        has_stale_demand=has_stale_demand,
         usable_prefix=usable_prefix,
         slowdown_sentence=verdict.slowdown_text,
         unused_sentence=verdict.unused_text,
@@ -112,18 +121,34 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         job_state_text=job_text.state_text,
         run_time=job_text.run_time_text,
         gpu_state=state_word,
+        gpu_badge=_gpu_badge,
         gpu_drain=drain_text,
         ignored_faults=ignored_text,
         gpu_health=health_text,
         gpu_counts=counts_text,
         job_speed=job_text.speed_text,
         job_remark=job_text.remark,
+        row_key=job_text.row_key,
+        gpu_sharing=sharing_text,
     )
     return environment
 
 
 def _job_level(job: ClusterJob) -> str:
     return "critical" if job_text.has_gpu_fault(job) else _STATE_LEVELS.get(job_state(job), "info")
+
+
+def _gpu_badge(gpu: GpuRow) -> tuple[str, str]:
+    """Return the level and the word of a GPU's most important state."""
+    word = state_word(gpu)
+    level = _STATE_LEVELS.get(word, "info")
+    if level == "critical":
+        return level, word
+    if gpu["uuid"] in hot_gpus(None, [gpu]):
+        return "critical" if gpu.get("thermal_level") == "critical" else "warning", "overheating"
+    if gpu.get("unused_seconds") and gpu["state"] in GPU_STATES_IN_USE:
+        return "warning", "unused"
+    return "warning" if ignored_text(gpu) else level, word
 
 
 def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[float], str]) -> str:
@@ -136,6 +161,16 @@ def _total_draw(group: ClusterSummary) -> str:
     is_partial = bool(partial_count(total))
     text = quantity(total, long_watts)
     return f"at least {text}" if is_partial else text
+
+
+def _used_range(domain: DomainSummary) -> str:
+    """Return the draw as a part of its bound. A silent node makes that a range."""
+    ratio, highest = used_ratio(domain), highest_ratio(domain)
+    if domain["is_draw_complete"]:
+        return "" if ratio is None else percent_text(ratio)
+    if math.isinf(highest):
+        return "" if ratio is None else f"at least {percent_text(ratio)}"
+    return f"up to {percent_text(highest)}"
 
 
 def _of_total_bound(cluster: ClusterSummary) -> str:
@@ -151,11 +186,16 @@ def _domain_name(domain_id: str) -> Markup:
     return Markup("<wbr>").join(re.split(r"(?<=[:.])", one_line(domain_id)))
 
 
+def _unbroken(text: str) -> str:
+    """Keep a narrow screen from breaking a line between watts and their unit."""
+    return _WATTS.sub("\N{NO-BREAK SPACE}", text)
+
+
 def _displayable(value: object) -> object:
     """Show None as unknown, and replace control characters, which could reorder the text."""
     if value is None:
         return UNKNOWN
-    return one_line(value) if type(value) is str else value
+    return _unbroken(one_line(value)) if type(value) is str else value
 
 
 @jinja2.pass_context
@@ -171,6 +211,7 @@ def _prose(context: Context, text: str) -> Markup:
     """
     parts = _COMMAND.split(str(escape(one_line(text))))
     parts[::2] = map(context["scene"].clock.with_local_times, parts[::2])
+    parts[::2] = map(_unbroken, parts[::2])
     parts[1::2] = [f"<code>{command}</code>" for command in parts[1::2]]
     return Markup("".join(parts))
 

@@ -5,34 +5,38 @@ cluster status lists only the nodes of racks with problems and of racks that wer
 It names the other racks under `summarized_racks`.
 """
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any, cast
-from urllib.parse import quote
 
 import trio
 
 from esnode.base.clock import unix_seconds
 from esnode.client import problems_path
+from esnode.jobs.model.list_filter import sweep_pattern
 from esnode.model.documents.cluster import ClusterStatus, DomainSummary
 from esnode.model.documents.gpus import GpuRow
-from esnode.model.documents.jobs import ClusterJob
+from esnode.model.documents.jobs import ClusterJob, JobListPart
 from esnode.model.documents.verdict import VerdictCause
-from esnode.model.domain_draw import used_ratio
+from esnode.model.domain_draw import highest_ratio
 from esnode.model.routes.jobs import CLUSTER_GPUS, CLUSTER_JOBS
 from esnode.model.routes.node import MINUTE_HISTORY
 from esnode.model.routes.route import Route
 from esnode.power.wiring.ids import is_circuit_domain
 from esnode.sdk.alerts import domain_racks
 from esnode.views.text.gpus import missing_gpus
-from esnode.views.text.jobs.table import missing_jobs
+from esnode.views.text.jobs.table import has_ended, is_waiting, missing_jobs
 from esnode.views.web.address import CHART_SECONDS, USAGE_SECONDS, Address, link
 from esnode.views.web.documents import Answer, PublicDocuments
+from esnode.views.web.job_text import has_failed
 from esnode.views.web.local_time import LocalClock
 
 ASKED_NODES_MAX = 64
 """Listing GPUs and jobs takes a request to every node. A larger cluster is listed by rack."""
+PAGE_JOBS = 100
+"""The rows of waiting jobs on a page, and of ended ones."""
 _CHART_POINTS = 150
 _MINUTES_SECONDS_MIN = 20.0
 _USAGE_SECONDS_MIN = 15.0
@@ -73,22 +77,30 @@ class Scene:
         if named and self.cluster and "summarized_racks" in self.cluster:
             await self.read("cluster", problems_path(*named))
 
-    async def read_work(self, rack: str = "", *, with_ended: bool = False, **only: str) -> None:
-        """Fetch the GPUs and the jobs of a small cluster, or else those of one rack.
+    async def read_work(
+        self, rack: str = "", *, with_ended: bool = False, is_folded: bool = True, **only: str
+    ) -> None:
+        """Fetch the GPUs and a page of the jobs of one rack, or of a small cluster.
 
-        `only` names a `job` or a `user`, which a node with many jobs then lists first.
+        `only` has the filters of `GET /v1/cluster/jobs`, which the nodes apply.
         """
         if not (self.is_small or rack):
             return
-        scope = "" if self.is_small else f"rack={quote(rack, errors='replace')}"
-        options = "&all=1" if with_ended else ""
-        options += "".join(
-            f"&{key}={quote(text, errors='replace')}" for key, text in only.items() if text
+        query = link(
+            standalone="1",
+            all="1" if with_ended else None,
+            fold="1" if is_folded else None,
+            rack=rack,
+            **{"limit": str(PAGE_JOBS), **only},
         )
         await together(
-            partial(self.read, "gpus", f"/v1/cluster/gpus?{scope}"),
-            partial(self.read, "jobs", f"/v1/cluster/jobs?standalone=1{options}&{scope}"),
+            partial(self.read, "gpus", CLUSTER_GPUS.target() + link(rack=self._scope(rack))),
+            partial(self.read, "jobs", CLUSTER_JOBS.target() + query),
         )
+
+    def _scope(self, rack: str) -> str | None:
+        """In a small cluster, all pages share one list of the GPUs."""
+        return None if self.is_small else rack
 
     async def read_events(self, limit: int = 2 * EVENTS_MAX, **only: str) -> None:
         """Fetch the latest events of a small cluster."""
@@ -192,7 +204,7 @@ class Scene:
         racks = domain_racks(self.cluster)
         domains = self.cluster.get("domains", ())
         by_rack: dict[str, list[DomainSummary]] = {}
-        for domain in sorted(domains, key=lambda domain: -(used_ratio(domain) or 0.0)):
+        for domain in sorted(domains, key=lambda domain: -highest_ratio(domain)):
             for rack in racks[domain["id"]]:
                 by_rack.setdefault(rack, []).append(domain)
         return by_rack
@@ -205,6 +217,12 @@ class Scene:
         """Return the rows and feeds that contain a rack, the closest to its bound first."""
         domains = self._domains_by_rack.get(rack, ())
         return [one for one in domains if not is_circuit_domain(one["id"])]
+
+    def binding_domain(self, rack: str) -> DomainSummary | None:
+        """Return the circuit, row or feed that holds a rack's nodes back, if one does."""
+        domains = self._domains_by_rack.get(rack, ())
+        binding = (one for one in domains if one.get("is_binding") and not one.get("is_shadow"))
+        return max(binding, key=lambda domain: bool(domain["limit_watts"]), default=None)
 
     @cached_property
     def names(self) -> set[str]:
@@ -248,12 +266,38 @@ class Scene:
             return list(missing_jobs(document["nodes"]))
         return self._errors("jobs")
 
-    def unlisted_counts(self) -> tuple[int, int]:
-        """Return how many waiting jobs, and how many others, the nodes' answers had no room for."""
+    def job_part(self, *names: str) -> JobListPart:
+        """Return the counts of the running, the waiting or the ended jobs; by default, of all."""
         document = self.document_of("jobs", CLUSTER_JOBS)
-        nodes = document["nodes"] if document else []
-        waiting = sum(node.get("more_waiting_count") or 0 for node in nodes)
-        return waiting, sum(node["more_count"] or 0 for node in nodes) - waiting
+        parts = document["parts"] if document else []
+        parts = [part for part in parts if not names or part["part"] in names]
+        if len(parts) == 1:
+            return parts[0]
+        return {
+            "part": "",
+            "job_count": sum(part["job_count"] for part in parts),
+            "is_count_complete": all(part["is_count_complete"] for part in parts),
+            "has_more": any(part["has_more"] for part in parts),
+            "next_cursor": None,
+        }
+
+    def sweep_link(self, job: ClusterJob) -> str:
+        """Link to the jobs for which a folded row stands."""
+        show = "waiting" if is_waiting(job) else "failed" if has_failed(job) else "ended"
+        rack = self.address.rack if self.is_small else self.racks_of_nodes.get(job["node_name"])
+        name = sweep_pattern(job["name"])
+        return link(view="jobs", rack=rack, user=job["user"], name=name, show=show)
+
+    def holders(self, gpu: GpuRow) -> tuple[list[ClusterJob], list[str]]:
+        """Return the listed jobs that hold a GPU, and the names of its other workloads."""
+        keys = ((job_id, gpu["node_name"]) for job_id in gpu.get("job_ids", ()))
+        jobs = [self._running_jobs[key] for key in keys if key in self._running_jobs]
+        others = Counter(gpu["jobs"]) - Counter(job["name"] for job in jobs)
+        return jobs, list(others.elements()) if len(gpu["jobs"]) > len(jobs) else []
+
+    @cached_property
+    def _running_jobs(self) -> dict[tuple[str, str], ClusterJob]:
+        return {(job["id"], job["node_name"]): job for job in self.jobs if not has_ended(job)}
 
     def _errors(self, name: str) -> list[str]:
         return list(filter(None, [self.answers.get(name, _NOTHING).error]))

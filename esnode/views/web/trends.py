@@ -13,6 +13,7 @@ from esnode.views.web.scene import Scene
 Point = tuple[float, float | None]
 """A Unix time and a value. None is a gap."""
 
+_MINUTE_MS = 60_000
 _SERIES_MAX = 128
 _POINTS_MAX = 300
 _GAP_SECONDS = 60.0
@@ -112,6 +113,17 @@ def merged_history(histories: Sequence[HistoryDocument | None]) -> HistoryDocume
             for series in history["series"]
         )
     return {**recorded[0], "step_ms": step_ms, "series": merged}
+
+
+def from_their_start(minutes: HistoryDocument) -> HistoryDocument:
+    """Date each minute by its start, because a step chart holds a value after its point."""
+    return {
+        **minutes,
+        "series": [
+            {**series, "points": [(at_ms - _MINUTE_MS, value) for at_ms, value in series["points"]]}
+            for series in minutes.get("series", ())
+        ],
+    }
 
 
 def split_estimates(

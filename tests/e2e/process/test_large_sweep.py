@@ -7,9 +7,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.e2e.process.test_web_view import keep_picture, wait_for_text
 from tests.support.harness.agent.agents import eventually, run_esnode, wait_until
 from tests.support.harness.jobs.migration_racks import MovingRack
 from tests.support.harness.jobs.submitting_user import HERE, THERE, User
+from tests.support.harness.views.browser import ENTER, needs_chromium, running_browser
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("large sweep")]
 
@@ -63,6 +65,43 @@ def test_the_list_counts_every_waiting_job(rack, sweep):
         assert "early" in text
 
     eventually(counts_from_the_nodes_own_list, seconds=30)
+
+
+@pytest.mark.slow
+@needs_chromium
+@pytest.mark.parametrize("width", [360, 1280])
+def test_reader_searches_and_turns_pages_in_a_browser(rack, sweep, tmp_path, width):
+    with running_browser(tmp_path) as browser:
+        browser.emulate(width=width, height=800)
+        browser.open(f"http://127.0.0.1:{rack.agents[HERE].port}/?view=jobs")
+        wait_for_text(browser, "#waiting", "and 999 more")
+        keep_picture(browser, f"sweep-{width}")
+        assert browser.evaluate("document.documentElement.scrollWidth") <= width
+
+        browser.evaluate("document.querySelector('#name').focus()")
+        shown_at = browser.text("time")
+        for key in "lr-7":
+            browser.press(key)
+        wait_until(lambda: browser.text("time") != shown_at, seconds=30, why="a refresh")
+        browser.press(ENTER)  # the refresh has kept the text and the focus
+        wait_for_text(browser, "#waiting h2", "Waiting 111")
+        browser.evaluate("document.querySelector('#next-waiting').click()")
+
+        wait_for_text(browser, "#waiting", "lr-799")
+        assert browser.evaluate("document.querySelectorAll('#waiting tbody tr').length") == 11
+        assert not browser.errors()
+
+
+def test_command_lists_every_job_of_another_node(rack, sweep, tmp_path):
+    def names(*options):
+        words = (f"--state-dir={rack.state_dir(HERE)}", "jobs", "--json", *options)
+        return [job["name"] for job in json.loads(run_esnode(tmp_path, *words).stdout)["jobs"]]
+
+    def check():
+        assert len(names("--state=queued")) == 1000
+        assert names("--name=lr-[999-1000]") == ["lr-999", "lr-1000"]
+
+    eventually(check, seconds=30)
 
 
 def test_a_range_selects_runs_by_their_number(sweep):

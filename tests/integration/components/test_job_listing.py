@@ -11,14 +11,15 @@ from cluster.base.ids import NodeId
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.jobs.cluster.queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
-from esnode.jobs.cluster.queries.listing_wire import LISTING, describe_listed
+from esnode.jobs.cluster.queries.listing_wire import LISTING, JobListRequest, describe_listed
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
-from esnode.jobs.document import JobView
-from esnode.jobs.model.state import JobTable
 from esnode.views.text.jobs.why import job_line
 from tests.support.builders.calls import answered
 from tests.support.builders.job_backups import backup
 from tests.support.builders.job_records import JOB, OTHER, starting, submitted
+from tests.support.harness.jobs.listed_cluster import JobsOnly
+
+OPEN_JOBS = JobListRequest(is_all=False)
 
 
 def node(number: int, **more: Any) -> PeerNode:
@@ -53,8 +54,7 @@ class Members:
 
 
 def listing(job: Any, peers: Any) -> JobLister:
-    views = tuple(JobView(job=one) for one in JobTable([submitted(job)]))
-    work: Any = SimpleNamespace(views=lambda text="": views, snapshot=None)
+    work: Any = JobsOnly([submitted(job)])
     return JobLister(work=work, peers=peers, clock=trio.current_time)
 
 
@@ -63,7 +63,7 @@ async def test_silent_node_times_out_and_is_named(autojump_clock: MockClock) -> 
     members = Members(gone, silent, fine, silent=(silent,))
     began = trio.current_time()
 
-    found = await listing(JOB, members).list_jobs(is_all=False)
+    found = await listing(JOB, members).list_jobs(OPEN_JOBS)
 
     assert trio.current_time() - began == pytest.approx(NODE_SECONDS)
     assert [(where, one.job) for where, one in found.jobs] == [
@@ -85,7 +85,7 @@ async def test_removed_node_is_omitted_if_its_jobs_are_on_other_nodes(autojump_c
     lister = listing(JOB, Members())
     lister.held_jobs = held_jobs
 
-    found = await lister.list_jobs(is_all=False)
+    found = await lister.list_jobs(OPEN_JOBS)
 
     assert [one.node.name for one in found.nodes] == ["n000"]
 
@@ -96,15 +96,14 @@ async def test_running_job_of_a_node_that_answers_late_is_not_queued(autojump_cl
         return [before_its_start] * len(silent)
 
     members = Members(node(1))
-    (running,) = JobTable([submitted(), starting()])
-    members._there.work.views = lambda text="": [JobView(job=running)]
+    members._there.work = JobsOnly([submitted(), starting()])
     lister = listing(OTHER, members)
     lister.held_jobs = held_jobs
-    await lister.list_jobs(is_all=False)
+    await lister.list_jobs(OPEN_JOBS)
     members._silent.add(node(1).node_id)
     await trio.sleep(5)
 
-    found = await lister.list_jobs(is_all=False)
+    found = await lister.list_jobs(OPEN_JOBS)
 
     (job,) = found.nodes[1].jobs
     assert (job.last_state, found.nodes[1].is_slow) == ("running", True)
@@ -119,7 +118,7 @@ async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> 
     members = Members(*others, silent=others)
     began = trio.current_time()
 
-    found = await listing(JOB, members).list_jobs(is_all=False)
+    found = await listing(JOB, members).list_jobs(OPEN_JOBS)
 
     assert trio.current_time() - began == pytest.approx(ALL_SECONDS)
     assert members.asked_at_once == CONCURRENT_REQUESTS_MAX
@@ -130,10 +129,10 @@ async def test_repeated_listing_is_served_from_cache(autojump_clock: MockClock) 
     members = Members(node(1))
     here = listing(JOB, members)
 
-    first = await here.list_jobs(is_all=False)
-    again = await here.list_jobs(is_all=False)
+    first = await here.list_jobs(OPEN_JOBS)
+    again = await here.list_jobs(OPEN_JOBS)
     await trio.sleep(1.5)
-    await here.list_jobs(is_all=False)
+    await here.list_jobs(OPEN_JOBS)
 
     assert again is first
     assert members.asked_count == 2
@@ -143,4 +142,4 @@ async def test_listing_outside_a_cluster_gives_an_error() -> None:
     peers: Any = SimpleNamespace(own=lambda: None, why_not_now=lambda: "in no cluster")
 
     with pytest.raises(PeerRequestFailed, match="in no cluster"):
-        await listing(JOB, peers).list_jobs(is_all=False)
+        await listing(JOB, peers).list_jobs(OPEN_JOBS)

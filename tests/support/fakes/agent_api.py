@@ -91,7 +91,7 @@ class FakeAgent:
             path = path.partition("?")[0]
         # The client selects the job again, so the fake need not.
         if path.startswith(("/v1/jobs?", "/v1/cluster/jobs?")):
-            path = re.sub(r"[?&]job=[^&]*$", "", re.sub(r"user=[^&]*&", "", path))
+            path = re.sub(r"[?&](job|user|state|name|fold|limit|node)=[^&]*", "", path)
         if path == "/v1/cluster/operator-log" and self.authority is not None:
             return 200, self._log_document()
         if path.startswith("/v1/control/jobs/locate?") and path not in self.answers:

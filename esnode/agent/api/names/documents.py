@@ -8,17 +8,18 @@ time, so the key decides, and not the value. A new key of such a type is hidden 
 import typing
 from collections.abc import Callable, Iterator
 from functools import cache, partial
-from typing import Any
+from typing import Any, cast
 
-from cluster.status.conditions import KIND_TRAITS, ConditionDocument
+from cluster.status.conditions import KIND_TRAITS, ConditionDocument, coded_text_of
 from esnode.agent.api.names.identifiers import is_generated_id, is_job_identifier
+from esnode.model import coded_reasons
 from esnode.model.hidden_names import HIDDEN
-from esnode.model.uncoded_text import reason_without_names
 
 _JOB = (
     "state phase result stopped_state last_state scheduler limited_by engine kind node node_name "
     "submitted_at started_at ended_at expected_start_at progress_lost_at promised_by oom_warning "
-    "gpus replaces from_node to_node to_node_id backup_node"
+    "gpus replaces from_node to_node to_node_id backup_node "
+    "why_code reason_code requeued_at"
 )
 _EVENT = "kind code node seen_by before after at subject_id step record"
 _INCIDENT = "symptom root_cause node gpu_id gpus"
@@ -64,14 +65,15 @@ _OWNER_TYPES = ("OtherWorkload", "ProcessOwnerRow", "WorkRow")
 """Their `name` identifies a job in the same way."""
 _MIXED_KEYS = ("subject", "target", "about", "jobs")
 """These can hold a job's name, or else the ID of a job or a GPU."""
-_REASON_KEYS = ("why", "reason")
+_CODED_KEYS = {"why": "why", "why_not_free": "why", "reason": "reason"}
+"""For each text that can have a code, the prefix of the keys of that code and its fields."""
 NAMING_KEYS = {
     "ClusterJobList": "warning",
     "DeviceStatus": "set_by",
     "FoundJobs": "warning",
     "FreezeStatus": "operator reason",
     "GpuEvent": "process text",
-    "GpuRow": "jobs job_ids users why_not_free drain_reason",
+    "GpuRow": "jobs job_ids users why_not_free why_fields drain_reason",
     "LimitDocument": "operator reason",
     "NodeJobList": "trouble",
     "PolicyRuleState": "detail",
@@ -108,13 +110,24 @@ def _without_names_in(document: dict[str, Any], kind: type, own_user: str | None
             result[key] = _hidden(value, partial(_shown_part, kind.__name__, document, key))
         else:
             result[key] = without_names(value, hint, own_user)
-    return result | _neutral_texts(kind.__name__, document)
+    return result | _neutral_texts(kind.__name__, document) | _coded_texts(document)
+
+
+def _coded_texts(document: dict[str, Any]) -> dict[str, Any]:
+    """Return the wording and the fields of each coded reason, in which only names are hidden."""
+    result: dict[str, Any] = {}
+    for key, prefix in _CODED_KEYS.items():
+        if document.get(key) and (code := document.get(f"{prefix}_code")):
+            why = coded_reasons.without_names(code, document.get(f"{prefix}_fields", {}))
+            result |= {key: why.text or HIDDEN, f"{prefix}_fields": dict(why.fields)}
+    return result
 
 
 def _neutral_texts(kind: str, document: dict[str, Any]) -> dict[str, str]:
     """Return what can be said in place of a hidden message."""
-    if kind == "ConditionDocument" and (traits := KIND_TRAITS.get(document["kind"])):
-        return {"message": traits.summary, "text": traits.summary}
+    if kind == "ConditionDocument" and document["kind"] in KIND_TRAITS:
+        text = coded_text_of(cast("ConditionDocument", document))
+        return {"message": text, "text": text}
     if kind == "ClusterWarning":
         traits = KIND_TRAITS.get(document["code"].replace("-", "_"))
         return {"text": traits.summary if traits else document["code"].replace("-", " ")}
@@ -130,10 +143,7 @@ def _shown_part(kind: str, document: dict[str, Any], key: str, text: str) -> str
     if key in _JOB_ID_KEYS or (key == "name" and kind in _OWNER_TYPES):
         manager = document.get("scheduler") or document.get("kind")
         return text if is_job_identifier(text, manager) else ""
-    if key in _MIXED_KEYS:
-        return text if is_generated_id(text) else ""
-    is_about_job = SAFE_KEYS.get(kind) == _JOB
-    return reason_without_names(text) if is_about_job and key in _REASON_KEYS else ""
+    return text if key in _MIXED_KEYS and is_generated_id(text) else ""
 
 
 def _hidden(value: Any, shown_part: Callable[[str], str]) -> Any:

@@ -6,13 +6,13 @@ job. A job's `whereabouts` are its state on every node, and its `trace` follows 
 its last known node.
 """
 
-import re
 from typing import TypedDict
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from esnode.agent.api.access.requests import set_unchanged
 from esnode.agent.api.request_body import BadRequest, json_body, optional_string
+from esnode.agent.api.routes.job_list import add_job_list_route
 from esnode.agent.api.routes.jobs import (
     authorize,
     authorize_only_owner,
@@ -21,24 +21,21 @@ from esnode.agent.api.routes.jobs import (
     request_caller,
     set_job_subject,
 )
-from esnode.agent.api.web import HIDES_NAMES, App, Request, Response, error_response, json_response
+from esnode.agent.api.web import App, Request, Response, error_response, json_response
 from esnode.base.inputs.names import fold_name
 from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import refusal_code
 from esnode.jobs.cluster.evacuation.drain_plan import effect_of_move, plan_drain, plan_gpu_drain
 from esnode.jobs.cluster.queries.document import (
     describe_blocked,
-    describe_cluster_jobs,
     describe_migration,
     describe_options,
     describe_queue_settings,
     describe_replacement,
     describe_reservation,
-    describe_standalone_jobs,
     describe_trace,
     describe_whereabouts,
 )
-from esnode.jobs.cluster.queries.listing_wire import JobListRequest
 from esnode.jobs.cluster.queries.tracing import trace
 from esnode.jobs.cluster.queue.folder_check import why_tied_to_node
 from esnode.jobs.cluster.service import ClusterJobService, MigrationRefused
@@ -48,7 +45,7 @@ from esnode.jobs.model.job import Owner
 from esnode.jobs.model.program import NO_PROGRAM
 from esnode.jobs.model.spec_parser import submitted_spec
 from esnode.model.documents.gpus import ClusterGpus
-from esnode.model.documents.jobs import ClusterJobList, JobCheck, QueueSettings
+from esnode.model.documents.jobs import JobCheck, QueueSettings
 from esnode.model.documents.migrations import (
     DrainStepRow,
     JobRecoveryPlan,
@@ -67,7 +64,6 @@ from esnode.model.routes.jobs import (
     CHECK_JOB,
     CHECK_UPDATE,
     CLUSTER_GPUS,
-    CLUSTER_JOBS,
     QUEUE_SETTINGS,
 )
 from esnode.model.routes.migration import (
@@ -111,25 +107,7 @@ def add_migration_views(
         }
         return document
 
-    @app.serve(CLUSTER_JOBS)
-    async def cluster_jobs(request: Request) -> ClusterJobList | Response:
-        """Public, because peers return no more than their `/v1/jobs` shows."""
-        is_all = request.query_params.get("all") == "1"
-        job_id = request.query_params.get("job", "")
-        job_id = job_id if re.fullmatch("[0-9a-z]{8,26}", job_id) else ""
-        # The selection would tell a caller from whom names are hidden whose job is whose.
-        user = "" if request.scope.get(HIDES_NAMES) else request.query_params.get("user", "")[:63]
-        if request.query_params.get("standalone") == "1" and job_service.peers.own() is None:
-            return describe_standalone_jobs(
-                job_service.listing, JobListRequest(is_all, job_id, user)
-            )
-        try:
-            listing = await job_service.listing.list_jobs(
-                is_all=is_all, rack=_rack_of(request), job_id=job_id, user=user
-            )
-        except PeerRequestFailed as failed:
-            return error_response(str(failed), 409, refusal_code(str(failed)))
-        return describe_cluster_jobs(listing)
+    add_job_list_route(app, job_service.listing)
 
     @app.serve(QUEUE_SETTINGS)
     async def job_limits(request: Request) -> QueueSettings:

@@ -13,8 +13,6 @@ job of a powered-off node. Some JSON keys keep their released names:
 - `more_count`: the jobs that were omitted because of the size limit.
 """
 
-import socket
-from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from cluster.base.ids import NodeId
@@ -23,12 +21,8 @@ from cluster.migration.policy import BlockedMigration
 from cluster.migration.queue_rules import EVERY_USER, QueueRules
 from esnode.base.times import optional_utc_text
 from esnode.federation.peers import PeerAccess, PeerNode
-from esnode.jobs.cluster.queries.listing import ClusterJobs, JobLister
-from esnode.jobs.cluster.queries.listing_wire import (
-    JobListRequest,
-    describe_listed,
-    merge_job_lists,
-)
+from esnode.jobs.cluster.queries.listing_wire import PARTS, describe_listed
+from esnode.jobs.cluster.queries.merging import NO_NODE_ID, ClusterJobs
 from esnode.jobs.cluster.queries.tracing import Trace
 from esnode.jobs.cluster.queue.node_selection import NodeOption
 from esnode.jobs.cluster.recovery.ownership_wire import PeerJobRecord
@@ -196,55 +190,46 @@ def describe_whereabouts(
     }
 
 
-def describe_cluster_jobs(found: ClusterJobs) -> ClusterJobList:
+def describe_cluster_jobs(listing: ClusterJobs) -> ClusterJobList:
     """Describe the cluster's jobs, including nodes with failed or truncated listings."""
-    listing = found
     names = {node_jobs.node.node_id: node_jobs.node.name for node_jobs in listing.nodes}
-    listed = Counter(node_id for node_id, _ in listing.jobs)
     return {
         "schema": CLUSTER_JOBS.schema,
         "jobs": [
-            {"node": node_id.hex(), "node_name": names[node_id], **describe_listed(job)}
+            {"node": _hex(node_id), "node_name": names[node_id], **describe_listed(job)}
             for node_id, job in listing.jobs
         ],
         "nodes": [
             {
-                "node": node_jobs.node.node_id.hex(),
+                "node": _hex(node_jobs.node.node_id),
                 "name": node_jobs.node.name,
                 "trouble": node_jobs.error,
-                "held_count": listed[node_jobs.node.node_id] if node_jobs.error else 0,
+                "held_count": len(node_jobs.jobs) if node_jobs.error else 0,
                 "is_slow": node_jobs.is_slow,
                 "more_count": None if node_jobs.error else node_jobs.more_count,
                 "more_waiting_count": None if node_jobs.error else node_jobs.more_waiting_count,
+                "is_older": node_jobs.counts is None and not node_jobs.error,
             }
             for node_jobs in listing.nodes
         ],
+        "parts": [
+            {
+                "part": name,
+                "job_count": part.job_count,
+                "is_count_complete": part.is_count_complete,
+                "has_more": part.has_more,
+                "next_cursor": part.last and part.last.cursor,
+            }
+            for name, part in zip(PARTS, listing.parts, strict=True)
+        ],
+        "filters": list(listing.filters),
         "is_discovering": listing.is_discovering,
     }
 
 
-def describe_standalone_jobs(lister: JobLister, request: JobListRequest) -> ClusterJobList:
-    """Describe the jobs of a node outside a cluster, in the form of `describe_cluster_jobs`."""
-    own = lister.own_jobs(request)
-    name = socket.gethostname().lower()
-    return {
-        "schema": CLUSTER_JOBS.schema,
-        "jobs": [
-            {"node": None, "node_name": name, **describe_listed(job)}
-            for _, job in merge_job_lists({name: own.jobs})
-        ],
-        "nodes": [
-            {
-                "node": None,
-                "name": name,
-                "trouble": "",
-                "held_count": 0,
-                "more_count": own.more_count,
-                "more_waiting_count": own.more_waiting_count,
-            }
-        ],
-        "warning": lister.why_only_local(),
-    }
+def _hex(node_id: NodeId) -> str | None:
+    """A node outside a cluster has no ID."""
+    return None if node_id == NO_NODE_ID else node_id.hex()
 
 
 def describe_queue_settings(rules: QueueRules) -> QueueSettings:

@@ -20,6 +20,7 @@ from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
 from esnode.federation.service import refusal_code
 from esnode.jobs.cluster.queries.document import describe_cluster_jobs
 from esnode.jobs.cluster.queries.listing import JobLister
+from esnode.jobs.cluster.queries.listing_wire import JobListRequest
 from esnode.jobs.cluster.queries.matching import select_in_thread
 from esnode.jobs.dependencies import JobRefused
 from esnode.jobs.document import summarize
@@ -28,6 +29,7 @@ from esnode.jobs.model.job import Job
 from esnode.jobs.model.job_query import JobQuery
 from esnode.jobs.model.name_patterns import is_pattern
 from esnode.model.documents.jobs import REMOVED_NODE, FoundJobs, JobRecord, QueriedNode
+from esnode.model.job_states import JobState
 from esnode.model.routes.jobs import FIND_JOBS
 
 FIND = Call("job-find/1", as_json(JobQuery), as_json(list[JobRecord]))
@@ -149,7 +151,8 @@ class JobFinder:
     ) -> None:
         """Add the held jobs, which the list of all jobs has from their backups."""
         try:
-            listing = describe_cluster_jobs(await self.listing.list_jobs(is_all=True))
+            request = JobListRequest(is_all=True, states=(JobState.HELD.value,))
+            listing = describe_cluster_jobs(await self.listing.list_jobs(request))
         except PeerRequestFailed:  # this node has just left the cluster
             return
         troubled = {node["node"]: node for node in listing["nodes"] if node["trouble"]}

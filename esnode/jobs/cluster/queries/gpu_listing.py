@@ -138,6 +138,11 @@ class GpuLister:
             if assessed := availability.get(row["uuid"]):
                 row["availability"] = assessed.state.value
                 row["why_not_free"] = printable(assessed.reason) or None
+                if assessed.why:
+                    row["why_code"] = assessed.why.code
+                    row["why_fields"] = dict(assessed.why.fields)
+                if assessed.is_room_claimed:
+                    row["is_room_claimed"] = True
                 if assessed.is_shared:
                     row["is_shared"] = True
                     row["shared_left_bytes"] = assessed.shared_left_bytes

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import field
+from typing import Any
 
 import trio
 
@@ -11,8 +12,11 @@ from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.status.work import GpuCounts, WorkDigest
 from esnode.base.text import counted
-from esnode.federation.fanout import TIMED_OUT
+from esnode.base.thread_pools import thread_pool
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, TIMED_OUT
 from esnode.federation.peers import PeerAccess, PeerNode, PeerRequestFailed
+from esnode.jobs.cluster.queries.held_rows import has_ended, held_job
+from esnode.jobs.cluster.queries.job_index import JobIndex
 from esnode.jobs.cluster.queries.job_speed import estimate_speed
 from esnode.jobs.cluster.queries.listing_wire import (
     LISTING,
@@ -20,25 +24,31 @@ from esnode.jobs.cluster.queries.listing_wire import (
     JobListRequest,
     ListedJob,
     listed,
-    merge_job_lists,
-    select,
 )
+from esnode.jobs.cluster.queries.merging import (
+    NO_NODE_ID,
+    ClusterJobs,
+    NodeJobs,
+    merged,
+)
+from esnode.jobs.cluster.queries.selection import Entry, entry_of_row, response
 from esnode.jobs.cluster.queries.work_digest import (
     unlisted_work,
     without_start_up_speed,
     work_digest,
 )
-from esnode.jobs.cluster.recovery.backups import JobBackup
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.inventory.faulty_gpus import faulty_gpus_of
 from esnode.jobs.inventory.holders import allocation_source
 from esnode.jobs.inventory.workloads import OWN, Workload
 from esnode.jobs.manager import WorkloadManager
 from esnode.jobs.model.ids import JobId
+from esnode.jobs.model.job import Job
 from esnode.jobs.placement.learned_curves import LearnedCurves
 from esnode.jobs.placement.running_curve import running_curve
+from esnode.model.coded_reasons import Why, WhyCode
 from esnode.model.documents.jobs import REMOVED_NODE
-from esnode.model.job_states import LIVE_PHASES, JobState, Phase
+from esnode.model.job_states import LIVE_PHASES
 from esnode.model.readings.clock_causes import (
     GPU_FAULT,
     HARDWARE_CAUSES,
@@ -51,37 +61,15 @@ from esnode.model.totals import sum_if_complete
 NODE_SECONDS = 2.0
 """Timeout per node."""
 ALL_SECONDS = 5.0
-"""Timeout for the whole listing."""
+"""Timeout for the first answers of all nodes, and again for their further ones."""
+ROWS_MAX = 20_000
+"""Beyond this, no node is asked for further rows."""
+ROWS_ON_THE_LOOP_MAX = 2000
+"""More rows are handled in a thread, because they would delay the loop that lowers caps."""
 CACHE_SECONDS = 1.0
 """Minimum cache lifetime."""
 _FAILED_SECONDS = 0.5
 """Timeout for the nodes that were declared failed."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeJobs:
-    """One node's job listing."""
-
-    node: PeerNode
-    jobs: tuple[ListedJob, ...] = ()
-    more_count: int = 0
-    """Jobs omitted because of the size limit."""
-    more_waiting_count: int = 0
-    error: str = ""
-    """Why the listing failed; empty on success. `jobs` then come from other nodes' backups."""
-    is_slow: bool = False
-    """The node has not answered in time, but is not declared failed."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterJobs:
-    """The cluster's deduplicated jobs and each node's listing."""
-
-    jobs: tuple[tuple[NodeId, ListedJob], ...]
-    nodes: tuple[NodeJobs, ...]
-    """The local node first, then by name."""
-    is_discovering: bool = False
-    """The agent has just started, and `nodes` still lacks some members."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -114,10 +102,11 @@ class JobLister:
     gpu_counts: Callable[[], GpuCounts | None] = lambda: None
     is_discovering: Callable[[], bool] = lambda: False
     _querying: trio.Lock = field(default_factory=trio.Lock)
-    _cache: dict[tuple[JobListRequest, str], tuple[float, ClusterJobs]] = field(
+    _cache: dict[tuple[JobListRequest, str, str], tuple[float, ClusterJobs]] = field(
         default_factory=dict
     )
-    """Expiry time and cached result, by request and rack."""
+    """Expiry time and cached result, by request, rack and node."""
+    _index: JobIndex = field(default_factory=JobIndex)
     _seen_running: dict[NodeId, frozenset[str]] = field(default_factory=dict)
     """The jobs that ran when each peer last answered. A backup can be older than a job's start."""
 
@@ -133,17 +122,19 @@ class JobLister:
         return self.own_jobs(request)
 
     def own_jobs(self, request: JobListRequest) -> JobList:
-        """Return those of this node's jobs that fit into a response."""
-        views = [
-            view
-            for view in self.work.views(request.job_id)
-            if view.job.id.endswith(request.job_id)
-            and request.user in ("", view.job.owner.user or str(view.job.owner.uid))
+        """Return those of this node's wanted jobs that fit into a response."""
+        entries: list[Entry[Any]] = [
+            *self._index.entries(self.work, request),
+            *(
+                entry_of_row(job, job)
+                for job in (*self.scheduler_jobs(request.is_all), *self._observed_jobs())
+            ),
         ]
-        scheduled = [*self.scheduler_jobs(request.is_all), *self._observed_jobs()]
-        return select(
-            views, is_all=request.is_all, scheduled=scheduled, with_usage=self._with_usage
-        )
+        return response(entries, request, self._row_of)
+
+    def _row_of(self, job: Job | ListedJob) -> ListedJob:
+        row = job if isinstance(job, ListedJob) else listed(self.work.view(job.id))
+        return self._with_usage(row)
 
     def running_jobs(self) -> list[ListedJob]:
         """Return the jobs that may use this node's GPUs, including Slurm jobs and pods."""
@@ -183,7 +174,7 @@ class JobLister:
         if not row.gpu_uuids or self.work.snapshot is None:
             return row
         if fault := faulty_gpus_of(self.work.snapshot, row.gpu_uuids):
-            return replace(row, limited_by=GPU_FAULT, why=fault.running_text)
+            return replace(row, limited_by=GPU_FAULT, why=fault.why.text, coded_why=fault.why)
         gpus = self.work.snapshot.gpus
         readings = [gpu.reading for gpu in gpus if gpu.uuid in row.gpu_uuids and gpu.reading]
         if len(readings) < len(row.gpu_uuids):
@@ -208,7 +199,14 @@ class JobLister:
         if job is not None and job.shares_gpu:
             sharer_count = max(1, sum(other.gpus == job.gpus for other in self.work.live_jobs()))
             watts = None if watts is None else watts / sharer_count
-            row = replace(row, why=row.why or _sharing_text(sharer_count - 1))
+            if sharer_count > 1 and not row.why:
+                # The job's speed covers only power limits, and not its neighbours.
+                others = sharer_count - 1
+                row = replace(
+                    row,
+                    why=f"shares its GPU with {counted(others, 'other job')}",
+                    coded_why=Why.of(WhyCode.GPU_SHARED, other_count=others),
+                )
         speed = estimate_speed(
             readings, curve, None, lambda uuid: "rack", self.own_limit, is_measured=is_measured
         )
@@ -240,12 +238,9 @@ class JobLister:
         )
 
     async def list_jobs(
-        self, *, is_all: bool, rack: str = "", job_id: str = "", user: str = ""
+        self, request: JobListRequest, *, rack: str = "", node: str = ""
     ) -> ClusterJobs:
-        """List the jobs of all nodes, or of one rack's; `is_all` includes ended jobs.
-
-        With `job_id`, which may be the end of an ID, or with `user`, the nodes may leave out their
-        other jobs. The wanted ones then fit, however many jobs a node has.
+        """List the wanted jobs of all nodes, of one rack's, or of the nodes with one name.
 
         Raises:
             PeerRequestFailed: this node is not in a cluster.
@@ -254,120 +249,135 @@ class JobLister:
             local_node = self.peers.own()
             if local_node is None:
                 raise PeerRequestFailed(self.peers.why_not_now())
-            request = JobListRequest(is_all, job_id, user)
             started_at = self.clock()
-            until, listing = self._cache.get((request, rack), (0.0, None))
+            until, listing = self._cache.get((request, rack, node), (0.0, None))
             if listing is None or started_at >= until:
-                listing = await self._query_nodes(local_node, rack, request)
+                listing = await self._query_nodes(local_node, request, rack, node)
                 now = self.clock()
                 self._cache = {key: entry for key, entry in self._cache.items() if entry[0] > now}
                 # Cache slow listings longer, so that querying takes at most half the time.
                 until = now + max(CACHE_SECONDS, now - started_at)
-                self._cache[request, rack] = until, listing
+                self._cache[request, rack, node] = until, listing
             return listing
 
+    async def list_own_jobs(self, request: JobListRequest, name: str) -> ClusterJobs:
+        """List the wanted jobs of a node outside a cluster."""
+        node = PeerNode(node_id=NO_NODE_ID, name=name, rack="")
+        nodes = {node.node_id: NodeJobs.of(node, self.own_jobs(request), request)}
+        await self._read_further(nodes, request, node.node_id)
+        return await _merge(list(nodes.values()), request)
+
     async def _query_nodes(
-        self, local_node: PeerNode, rack: str, request: JobListRequest
+        self, local_node: PeerNode, request: JobListRequest, rack: str, name: str
     ) -> ClusterJobs:
-        """List the jobs of all nodes, or of one rack. Backups stand in for nodes that do not
-        answer.
-        """
-        is_all = request.is_all
-        jobs_by_node = {}
-        if rack in ("", local_node.rack):
-            jobs_by_node[local_node.node_id] = _node_jobs(local_node, self.own_jobs(request))
+        """Ask the nodes in a scope. Backups stand in for those that do not answer."""
+
+        def is_in_scope(node: PeerNode) -> bool:
+            return rack in ("", node.rack) and name in ("", node.name)
+
+        nodes = {}
+        if is_in_scope(local_node):
+            nodes[local_node.node_id] = NodeJobs.of(local_node, self.own_jobs(request), request)
         is_discovering = self.is_discovering()
-        others = [peer for peer in self.peers.others() if rack in ("", peer.rack)]
+        others = list(filter(is_in_scope, self.peers.others()))
         others.sort(key=lambda peer: (peer.name, peer.node_id))
         results = await LISTING.ask_each(
-            self.peers,
-            others,
-            request,
-            node_seconds=NODE_SECONDS,
-            all_seconds=ALL_SECONDS,
+            self.peers, others, request, node_seconds=NODE_SECONDS, all_seconds=ALL_SECONDS
         )
         for peer in others:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
-                jobs_by_node[peer.node_id] = NodeJobs(
+                nodes[peer.node_id] = NodeJobs(
                     node=peer, error=str(result), is_slow=result.code == TIMED_OUT
                 )
             else:
-                if not (request.job_id or request.user):
+                if set(request.filters) <= {"is_folded", "limit"}:
                     running = (job.job for job in result.jobs if job.phase in LIVE_PHASES)
                     self._seen_running[peer.node_id] = frozenset(running)
-                jobs_by_node[peer.node_id] = _node_jobs(peer, result)
+                nodes[peer.node_id] = NodeJobs.of(peer, result, request)
 
         # A node that counts as failed may still answer. If it does, its own list replaces the
         # backups.
-        silent_node_ids = [node_id for node_id, node in jobs_by_node.items() if node.error]
+        silent_node_ids = [node_id for node_id, node in nodes.items() if node.error]
         backups = [
             held
             for held in (await self.held_jobs(silent_node_ids) if self.held_jobs else ())
-            if is_all or not _has_ended(held)
+            if request.is_all or not has_ended(held)
         ]
         owners = {held.backup.node for held in backups}
         answering_after_all = await self._query_failed_nodes(
-            [peer for peer in others if peer.node_id.hex() in owners], is_all
+            [peer for peer in others if peer.node_id.hex() in owners], request
         )
-        jobs_by_node |= answering_after_all
+        nodes |= answering_after_all
+        held_rows: dict[NodeId, list[ListedJob]] = {}
         for held in backups:
             if (node_id := NodeId.parse(held.backup.node)) in answering_after_all:
                 continue
-            if rack and node_id not in jobs_by_node:  # a removed node belongs to no rack
-                continue
             removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_live=False)
-            node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=REMOVED_NODE)
-            if held.has_spec or is_all or node.error != REMOVED_NODE:
-                row = (
-                    _cancelled_job(held)
-                    if held.is_cancelled
-                    else held_job(
-                        held,
-                        is_removed=node.error == REMOVED_NODE,
-                        is_slow=node.is_slow,
-                        was_running=held.backup.job in self._seen_running.get(node_id, ()),
-                    )
+            if node_id not in nodes and not is_in_scope(removed):  # it belongs to no rack
+                continue
+            node = nodes.setdefault(node_id, NodeJobs(node=removed, error=REMOVED_NODE))
+            if held.has_spec or request.is_all or node.error != REMOVED_NODE:
+                row = held_job(
+                    held,
+                    is_removed=node.error == REMOVED_NODE,
+                    is_slow=node.is_slow,
+                    was_running=held.backup.job in self._seen_running.get(node_id, ()),
                 )
-                jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, row))
+                held_rows.setdefault(node_id, []).append(row)
+        for node_id, rows in held_rows.items():
+            nodes[node_id] = replace(nodes[node_id], jobs=(*nodes[node_id].jobs, *rows))
 
-        # A replaced or removed node is listed only while it has jobs.
-        merged = merge_job_lists({node_id: node.jobs for node_id, node in jobs_by_node.items()})
-        with_jobs = {node_id for node_id, _ in merged}
-        return ClusterJobs(
-            jobs=tuple(merged),
-            nodes=tuple(
-                node
-                for node_id, node in jobs_by_node.items()
-                if node_id in with_jobs or not (node.node.is_replaced or node.error == REMOVED_NODE)
-            ),
-            is_discovering=is_discovering,
-        )
+        await self._read_further(nodes, request, local_node.node_id)
+        listing = await _merge(list(nodes.values()), request)
+        return replace(listing, is_discovering=is_discovering)
+
+    async def _read_further(
+        self, nodes: dict[NodeId, NodeJobs], request: JobListRequest, own_id: NodeId
+    ) -> None:
+        """Ask again the nodes whose wanted jobs did not fit. The rest stays in `more_count`."""
+        rows_count = sum(len(node.jobs) for node in nodes.values())
+        limiter = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
+
+        async def read(node_id: NodeId) -> None:
+            nonlocal rows_count
+            while rows_count < ROWS_MAX and (further := nodes[node_id].next_request(request)):
+                async with limiter:
+                    if node_id == own_id:
+                        listing = self.own_jobs(further)
+                    else:
+                        try:
+                            listing = await LISTING.ask(self.peers, node_id, further)
+                        except PeerRequestFailed:
+                            return
+                rows_count += len(listing.jobs)
+                nodes[node_id] = nodes[node_id].continued(listing)
+
+        with trio.move_on_after(ALL_SECONDS):
+            async with trio.open_nursery() as nursery:
+                for node_id, node in nodes.items():
+                    if node.last is not None:
+                        nursery.start_soon(read, node_id)
 
     async def _query_failed_nodes(
-        self, peers: list[PeerNode], is_all: bool
+        self, peers: list[PeerNode], request: JobListRequest
     ) -> dict[NodeId, NodeJobs]:
         """List the jobs of the failed peers that answer on TCP. Those jobs need no recovery."""
         failed = [
             replace(peer, is_live=True) for peer in peers if not (peer.is_live or peer.has_left)
         ]
-        results = await LISTING.ask_each(
-            self.peers, failed, JobListRequest(is_all), all_seconds=_FAILED_SECONDS
-        )
+        results = await LISTING.ask_each(self.peers, failed, request, all_seconds=_FAILED_SECONDS)
         listings = {}
         for peer in failed:
             result = results[peer.node_id]
             if not isinstance(result, PeerRequestFailed):
-                listings[peer.node_id] = _node_jobs(peer, result)
+                listings[peer.node_id] = NodeJobs.of(peer, result, request)
         return listings
 
 
-def _node_jobs(node: PeerNode, listing: JobList) -> NodeJobs:
-    return NodeJobs(
-        node=node,
-        jobs=listing.jobs,
-        more_count=listing.more_count,
-        more_waiting_count=listing.more_waiting_count,
-    )
+async def _merge(nodes: list[NodeJobs], request: JobListRequest) -> ClusterJobs:
+    if sum(len(node.jobs) for node in nodes) <= ROWS_ON_THE_LOOP_MAX:
+        return merged(nodes, request)
+    return await trio.to_thread.run_sync(merged, nodes, request, limiter=thread_pool(__name__))
 
 
 def _is_row_of(row: ListedJob, workload: Workload) -> bool:
@@ -392,92 +402,3 @@ def _observed_job(workload: Workload) -> ListedJob:
         scheduler=workload.manager,
         gpu_uuids=workload.gpus,
     )
-
-
-def _has_ended(held: HeldBackup) -> bool:
-    return held.is_cancelled or held.backup.stopped_state in (JobState.STOPPED, JobState.FAILED)
-
-
-def _cancelled_job(held: HeldBackup) -> ListedJob:
-    """Return the row of a job that an operator cancelled after its node's removal."""
-    return replace(
-        held_job(held),
-        phase=Phase.ENDED.value,
-        state=JobState.STOPPED.value,
-        is_cancelled=True,
-        why="the node was removed, and the job was then cancelled",
-        stopped_state="",
-        last_state="",
-        backup=None,
-    )
-
-
-def held_job(
-    held: HeldBackup, *, is_removed: bool = False, is_slow: bool = False, was_running: bool = False
-) -> ListedJob:
-    """Return the row of a job whose node does not answer, and of which only a backup is known.
-
-    `is_slow` means that the node is not declared failed, and `was_running` that its last listing
-    showed the job as running.
-    """
-    backup = held.backup
-    is_unprotected = not held.has_spec or bool(held.refusal)
-    advice = _held_advice(held, is_unprotected=is_unprotected, is_removed=is_removed)
-    if is_slow:
-        advice = "its node has not answered in time, but is not declared failed; try again"
-    last_state = _last_state(backup)
-    if was_running and last_state == JobState.QUEUED:
-        last_state = JobState.RUNNING.value
-    reason = backup.stopped_reason
-    story = f"{last_state} ({reason})" if reason not in ("", last_state) else last_state
-    return ListedJob(
-        job=backup.job,
-        epoch=backup.epoch,
-        phase=JobState.HELD.value,
-        state=JobState.HELD.value,
-        name=backup.name,
-        user=backup.user or str(backup.uid),
-        priority=backup.priority,
-        gpu_count=backup.gpu_count,
-        submitted_unix_seconds=backup.submitted_unix_seconds,
-        started_unix_seconds=None,
-        ended_unix_seconds=backup.ended_unix_seconds,
-        why=f"last known state: {story}; {advice}" if last_state else advice,
-        last_state=last_state,
-        stopped_state=backup.stopped_state,
-        backup={"is_unprotected": is_unprotected, "advice": advice},
-    )
-
-
-def _last_state(backup: JobBackup) -> str:
-    """Return the job's state when its backup was sent; empty if the backup does not show it."""
-    if backup.stopped_state:
-        return backup.stopped_state
-    if backup.running_unix_seconds is not None:
-        return JobState.RUNNING.value
-    return "" if backup.attempts else JobState.QUEUED.value
-
-
-def _held_advice(held: HeldBackup, *, is_unprotected: bool, is_removed: bool) -> str:
-    """Say what to do about a job whose node is down. Only a removed node's can be cancelled."""
-    backup = held.backup
-    cancel = f"esnode job cancel {backup.job}"
-    if is_unprotected:
-        reason = held.refusal_text if held.refusal else backup.unprotected_reason
-        # Cancel first, or a holder that comes back could let a recovery start a second copy.
-        steps = f"{cancel}, then" if is_removed else "recover the node, cancel this job, and"
-        return (
-            f"unprotected: {reason}; if the node is off for good: {steps} submit it to another node"
-        )
-    node = backup.node_name or backup.node[:8]
-    advice = f"if the node is off for good: esnode cluster recover {node} --powered-off"
-    if is_removed:
-        advice += f"; if that has failed: {cancel}"
-    return advice
-
-
-def _sharing_text(sharer_count: int) -> str:
-    """Mark a shared job, because its speed covers only power limits, and not its neighbours."""
-    if not sharer_count:
-        return ""
-    return f"shares its GPU with {counted(sharer_count, 'other job')}"

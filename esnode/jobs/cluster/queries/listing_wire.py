@@ -7,14 +7,15 @@ key of `ListedJobRow` appears in the JSON documents by itself.
 """
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields
-from itertools import islice, zip_longest
+from itertools import chain
 from typing import Annotated, NamedTuple
 
 from cluster.base.codec import Document, Value, encode_document
 from cluster.base.errors import Malformed
-from cluster.base.fields import U64_MAX
+from cluster.base.fields import U64_MAX, read_array
 from cluster.base.rows import (
     FLAG,
     Form,
@@ -37,19 +38,25 @@ from esnode.federation.calls import Call
 from esnode.federation.codecs import as_row
 from esnode.jobs.document import JobView, address_of, describe_steps, state_word
 from esnode.jobs.inventory.pace import Training
+from esnode.jobs.model.end_reason import why_ended
 from esnode.jobs.model.gpu_use import GpuUseTotals
-from esnode.jobs.model.records import Result
+from esnode.jobs.model.job import Job
+from esnode.jobs.model.list_filter import FILTER_WORDS_MAX, SEARCH_CHARACTERS_MAX
+from esnode.model.coded_reasons import Why
 from esnode.model.documents.jobs import HeldJobBackup, ListedJobRow
-from esnode.model.job_states import LIVE_PHASES, OPEN_PHASES, JobState, Phase
+from esnode.model.job_states import JobState, Phase
 from esnode.model.readings.clock_causes import SlowestGpu
 
 RESPONSE_BYTES_MAX = 56 * 1024
 """A response must fit in one document: a few hundred jobs."""
 RESPONSE_JOBS_MAX = 1000
+PARTS = ("running", "waiting", "ended")
+LAST_RANK = 2**37
 _NAME_CHARACTERS_MAX = 256
 _NUMBER_MAX = 2**32
-_UNIX_SECONDS_MAX = 2**37
+_UNIX_SECONDS_MAX = LAST_RANK
 """Keeps timestamps within the range of printable dates."""
+_WHY_FIELDS_MAX = 16
 _MEBIBYTE = 1024**2
 _MILLIONTHS = 10**6
 _FIGURE_MAX = 2**62 - 1
@@ -73,6 +80,29 @@ _TRAINING = Row(
     is_busy=FLAG,
     last_step_age_seconds=optional(_FIGURE),
 )
+
+
+def _read_why(value: Value) -> Why:
+    """The code is followed by each field's key and value, because documents nest no deeper."""
+    code, *items = read_array(value, 1 + 2 * _WHY_FIELDS_MAX) or (None,)
+    pairs = zip(items[::2], items[1::2], strict=False)
+    fields = tuple(
+        (_NAME.reader(key), _NAME.reader(item) if isinstance(item, str) else item)
+        for key, item in pairs
+        if isinstance(item, int | str)  # a later release may have other types
+    )
+    return Why(_NAME.reader(code), fields)
+
+
+def _read_part_counts(value: Value) -> tuple[int, ...]:
+    counts: tuple[int, ...] = array(number(), len(PARTS)).reader(value)
+    if len(counts) != len(PARTS):
+        raise Malformed("a part of the list has no count")
+    return counts
+
+
+_WHY = Form(_read_why, lambda why: (why.code, *chain.from_iterable(why.fields)))
+_PART_COUNTS = Form(_read_part_counts)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,6 +167,13 @@ class ListedJob:
     """The GPU memory that a shared job has declared."""
     address: Annotated[str, text(300)] = ""
     """The host and port of a running model server."""
+    coded_why: Annotated[Why | None, optional(_WHY)] = None
+    requeued_unix_seconds: Annotated[int | None, _TIME] = None
+    """Since when a job that has run before waits again."""
+    is_preempted: Annotated[bool, FLAG] = False
+    sweep_count: Annotated[int | None, _COUNT] = None
+    """Set if the row stands for this many jobs of a sweep, of which it shows the first."""
+    do_reasons_differ: Annotated[bool, FLAG] = False
 
     throttled_clock_percent: int | None = None
     """The lowest clock that heat or the hardware throttles."""
@@ -179,19 +216,57 @@ def _read_scheduled(row: Value) -> ListedJob:
     return job
 
 
-_QUEUE_HEAD_COUNT = 50
-_WAITING_PHASES = frozenset(OPEN_PHASES) - frozenset(LIVE_PHASES)
+class Position(NamedTuple):
+    """A place in the order of a list. A cursor is the position of the last row that was read."""
+
+    part: Annotated[int, number(len(PARTS) - 1)]
+    rank: Annotated[int, number(LAST_RANK)]
+    job: Annotated[str, _NAME]
+
+    @property
+    def cursor(self) -> str:
+        """The position as a URL has it."""
+        return f"{self.part}.{self.rank}.{self.job}"
+
+    @classmethod
+    def parse(cls, cursor: str) -> Position | None:
+        """Return None if the text is no cursor."""
+        found = re.fullmatch(r"([0-2])\.([0-9]{1,12})\.([0-9a-z]{0,26})", cursor)
+        if found is None or int(found[2]) > LAST_RANK:
+            return None
+        return cls(int(found[1]), int(found[2]), found[3])
+
+
+_POSITION = optional(Row(Position))
+_WORDS = array(_NAME, FILTER_WORDS_MAX)
 
 
 class JobListRequest(NamedTuple):
-    """Asks a node for its jobs."""
+    """Asks a node for its jobs. An empty filter selects every job."""
 
     is_all: Annotated[bool, FLAG]
     """Include the ended jobs."""
     job_id: Annotated[str, _NAME] = ""
     """Leave out esnode's other jobs."""
     user: Annotated[str, _NAME] = ""
-    """Leave out other users' jobs."""
+    # Agents of 0.13.0 ignore the remaining fields.
+    users: Annotated[tuple[str, ...], _WORDS] = ()
+    """In place of `user`, for several users."""
+    states: Annotated[tuple[str, ...], _WORDS] = ()
+    name: Annotated[str, text(SEARCH_CHARACTERS_MAX)] = ""
+    """A part of the name, or a pattern."""
+    is_folded: Annotated[bool, FLAG] = False
+    """One row stands for each sweep."""
+    part: Annotated[str, _NAME] = ""
+    """One of `PARTS`."""
+    limit: Annotated[int | None, _COUNT] = None
+    """The most rows of waiting jobs, and of ended ones."""
+    after: Annotated[Position | None, _POSITION] = None
+
+    @property
+    def filters(self) -> tuple[str, ...]:
+        """The names of the optional fields that are set."""
+        return tuple(name for name in self._fields[1:] if getattr(self, name))
 
 
 class JobList(NamedTuple):
@@ -199,11 +274,18 @@ class JobList(NamedTuple):
 
     own: Annotated[tuple[ListedJob, ...], array(Form(_read_own, _row))]
     more_count: Annotated[int, number()]
-    """Jobs omitted because of the size limit."""
+    """The wanted jobs that were omitted because of the size limit."""
     scheduled: Annotated[tuple[ListedJob, ...], array(Form(_read_scheduled, _row))] = ()
     """The jobs of Slurm or Kubernetes."""
     more_waiting_count: Annotated[int, number()] = 0
     """How many of the omitted jobs are queued."""
+    # Agents of 0.13.0 send none of the remaining fields.
+    counts: Annotated[tuple[int, ...] | None, optional(_PART_COUNTS)] = None
+    """The jobs in each part that pass the filters, whatever the cursor and the limit are."""
+    filters: Annotated[tuple[str, ...], _WORDS] = ()
+    """The request's filters that the node has applied. It ignores those that it does not know."""
+    last: Annotated[Position | None, _POSITION] = None
+    """With `more_count`: the cursor for the omitted jobs."""
 
     @classmethod
     def of(cls, jobs: Sequence[ListedJob], more_count: int, more_waiting_count: int = 0) -> JobList:
@@ -225,66 +307,9 @@ LISTING = Call(
 )
 
 
-def select(
-    views: Iterable[JobView],
-    *,
-    is_all: bool,
-    scheduled: Sequence[ListedJob] = (),
-    with_usage: Callable[[ListedJob], ListedJob] = lambda job: job,
-) -> JobList:
-    """Return the jobs that fit in a response, and count the others.
-
-    Running jobs come first, then queued jobs (next first), then interrupted jobs or, with
-    `is_all`, all ended jobs (newest first). Migrated jobs are listed by their destination.
-    """
-    live = []
-    waiting = []
-    ended = []
-    for view in views:
-        phase = view.job.phase
-        if phase in LIVE_PHASES:
-            live.append(view)
-        elif phase in OPEN_PHASES:
-            waiting.append(view)
-        elif phase is Phase.ENDED and (is_all or view.job.result is Result.INTERRUPTED):
-            ended.append(view)
-
-    waiting.sort(key=lambda view: view.standing.position if view.standing else math.inf)
-
-    # `scheduled` holds the jobs of Slurm or Kubernetes.
-    current = [job for job in scheduled if job.phase != Phase.ENDED]
-    past = [job for job in scheduled if job.phase == Phase.ENDED]
-    candidates: list[JobView | ListedJob] = [*live, *current, *waiting, *past, *reversed(ended)]
-    first_count = len(live) + len(current) + min(len(waiting), _QUEUE_HEAD_COUNT)
-    selected = {}
-    size = 0
-    for index in islice(_by_importance(candidates, first_count), RESPONSE_JOBS_MAX):
-        entry = candidates[index]
-        job = with_usage(entry if isinstance(entry, ListedJob) else listed(entry))
-        size += len(encode_document(_row(job)))
-        if size > RESPONSE_BYTES_MAX:
-            break
-        selected[index] = job
-    jobs = [selected[index] for index in sorted(selected)]
-    listed_waiting = sum(not job.scheduler and job.phase in _WAITING_PHASES for job in jobs)
-    return JobList.of(jobs, len(candidates) - len(jobs), len(waiting) - listed_waiting)
-
-
-def _by_importance(candidates: Sequence[JobView | ListedJob], first_count: int) -> Iterator[int]:
-    """Yield the indices in the order in which jobs get room.
-
-    After the first jobs, each user's waiting and ended jobs take turns. Otherwise one user's sweep
-    would remove every other job from the list.
-    """
-    yield from range(first_count)
-    kinds: dict[tuple[object, bool], list[int]] = {}
-    for index, entry in enumerate(candidates[first_count:], first_count):
-        job = entry if isinstance(entry, ListedJob) else entry.job
-        user = job.user if isinstance(job, ListedJob) else job.owner.uid
-        kinds.setdefault((user, job.phase == Phase.ENDED), []).append(index)
-    yield from (
-        index for turn in zip_longest(*kinds.values()) for index in turn if index is not None
-    )
+def encoded_bytes(job: ListedJob) -> int:
+    """Return the room that a job takes in a response."""
+    return len(encode_document(_row(job)))
 
 
 def listed(view: JobView) -> ListedJob:
@@ -294,8 +319,6 @@ def listed(view: JobView) -> ListedJob:
     reason = view.error or "".join(view.waits[:1]) or job.public_reason
     own_limit = view.power_limit_status if job.is_live else ""
     reason = "; ".join(filter(None, (reason, own_limit)))
-    if len(reason) > REASON_CHARACTERS_MAX:
-        reason = f"{reason[: REASON_CHARACTERS_MAX - 3].rsplit(' ', 1)[0]}..."
     gpu_use = view.gpu_use if job.phase is Phase.ENDED else GpuUseTotals()
     ratio = gpu_use.utilization_ratio
     peak_bytes = gpu_use.peak_memory_bytes
@@ -314,7 +337,10 @@ def listed(view: JobView) -> ListedJob:
         submitted_unix_seconds=_whole(job.first_submitted_unix_seconds),
         started_unix_seconds=_whole(job.started_unix_seconds),
         ended_unix_seconds=_whole(job.shown_end_unix_seconds),
-        why=_text(reason, REASON_CHARACTERS_MAX),
+        why=printable(_shortened(reason)),
+        coded_why=None if view.error else view.wait_code or why_ended(job),
+        requeued_unix_seconds=_whole(_requeued_unix_seconds(job)),
+        is_preempted=job.phase is Phase.QUEUED and job.promised_by_unix_seconds > 0,
         is_cancelled=job.is_cancelled,
         has_own_limit=bool(own_limit),
         has_oom_kill=job.has_oom_kill,
@@ -334,6 +360,23 @@ def listed(view: JobView) -> ListedJob:
         if view.standing
         else None,
     )
+
+
+def _requeued_unix_seconds(job: Job) -> float | None:
+    """Return when a queued job was last stopped or resumed, or came from the node where it ran."""
+    if job.phase is not Phase.QUEUED or not job.history.attempts:
+        return None
+    times = (job.ended_unix_seconds, job.requeued_unix_seconds, job.submitted_unix_seconds)
+    return max(time or 0.0 for time in times)
+
+
+def _shortened(reason: str) -> str:
+    """Leave out the last clauses of a reason that is too long, or else its last words."""
+    if len(reason) <= REASON_CHARACTERS_MAX:
+        return reason
+    start = reason[: REASON_CHARACTERS_MAX - len("; ...")]
+    clauses, _, _ = start.rpartition("; ")
+    return f"{clauses}; ..." if clauses else f"{start.rsplit(' ', 1)[0]}..."
 
 
 def merge_job_lists[Node](
@@ -387,6 +430,11 @@ def describe_listed(job: ListedJob) -> ListedJobRow:
     for key in _JSON_KEYS:  # the other keys appear only with a value
         if key not in row and ((value := getattr(job, key)) or type(value) is int):
             row[key] = value  # type: ignore[literal-required]
+    if why := job.coded_why:
+        row["why_code"] = why.code
+        row["why_fields"] = dict(why.fields)
+    if job.requeued_unix_seconds:
+        row["requeued_at"] = optional_utc_text(job.requeued_unix_seconds)
     if job.attempt is not None:
         row["run_seconds"] = job.run_seconds
     if job.shared_mebibytes is not None:

@@ -93,7 +93,8 @@ STALE_SECONDS = 1.0
 """Cache lifetime of a peer's capacity report; jobs often arrive in bursts."""
 _TURN_RETRY_SECONDS = 1.0
 """Retry interval for a job whose turn has come on another node."""
-_NOT_ITS_TURN = "its free GPUs are reserved for jobs ahead in the queue"
+_NOT_ITS_TURN = "its free GPUs are reserved for other jobs"
+"""Those jobs may be about to start, and so have no position ahead of this one."""
 
 
 @dataclass(slots=True)

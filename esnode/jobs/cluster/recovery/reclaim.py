@@ -49,7 +49,7 @@ from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import InvalidJobTransition, Job
 from esnode.jobs.model.records import AnyRecord, ReclaimedByPeer, Result
 from esnode.model.job_states import OPEN_PHASES, OWNED_PHASES, Phase
-from esnode.model.uncoded_text import is_limit_reason
+from esnode.model.uncoded_text import limit_reason
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -199,7 +199,7 @@ class OwnershipMonitor:
             reason=printable(job.public_reason[:REASON_CHARACTERS_MAX]) if with_reason else "",
             is_cancelled=job.is_cancelled,
             is_final=not job.is_cancelled and _is_stopped_for_good(job),
-            is_at_limit=is_stopped and is_limit_reason(job.reason),
+            is_at_limit=is_stopped and limit_reason(job.reason) is not None,
             update_count=update_count(job.spec.environment) if job.spec else 0,
         )
 

@@ -30,6 +30,7 @@ from esnode.jobs.placement.rules.queueing import effective_priority
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.reservations import NodeReservations, ReservationTable
 from esnode.jobs.placement.rules.scoring import Candidate, TermRow, best, explain
+from esnode.model.coded_reasons import Why
 
 LINES_MAX = 4
 """Limit on pending reasons per job."""
@@ -67,6 +68,8 @@ class Waiting:
     """The node with a reservation for the job; empty if none."""
     busy: BusyGpus | None = None
     """Set if the first reason is only that other jobs hold the GPUs."""
+    why: Why | None = None
+    """The first reason's code."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -233,7 +236,7 @@ def _waiting(request: ResourceRequest, state: _Pass) -> Waiting:
         state.reservation_count += bool(kept_on)
     refusals = state.explanations.get(state.rooms.number_of(request.shape))
     waiting = _wait(request, state, lines, kept_on=kept_on)
-    return replace(waiting, busy=refusals[0].busy) if refusals else waiting
+    return replace(waiting, busy=refusals[0].busy, why=refusals[0].why) if refusals else waiting
 
 
 def _wait(

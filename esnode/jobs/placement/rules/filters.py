@@ -26,6 +26,7 @@ from esnode.jobs.placement.rules.model_choice import best_model_first, matches_m
 from esnode.jobs.placement.rules.packing import Packing, packings
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.jobs.placement.rules.sharing import describe_shares, in_joining_order, why_not_joinable
+from esnode.model.coded_reasons import Why, WhyCode
 
 MARGIN_CELSIUS_MIN = 8.0
 """A GPU closer than this to thermal slowdown gets no new jobs."""
@@ -40,6 +41,14 @@ PLURALS = {"is": "are", "has": "have", "does": "do", "takes": "take"}
 """Plural forms of the verbs that begin GPU rejection reasons."""
 LINES_MAX = 5
 """Limit on distinct GPU reasons in one message."""
+
+
+_REFUSAL_CODES = {
+    "gate": WhyCode.NODE_CLOSED,
+    "cpu": WhyCode.NEEDS_CPUS,
+    "memory": WhyCode.NEEDS_MEMORY,
+    "watts": WhyCode.NEEDS_POWER,
+}
 
 
 class BusyGpus(NamedTuple):
@@ -57,6 +66,13 @@ class Refusal:
     """Which: ``node``, ``rack``, ``gate``, ``cpu``, ``memory``, ``gpu`` or ``watts``."""
     line: str
     busy: BusyGpus | None = None
+    gpus: Why | None = None
+    """With ``gpu``: the counts."""
+
+    @property
+    def why(self) -> Why:
+        """The refusal as a job's coded reason."""
+        return self.gpus or Why.of(_REFUSAL_CODES.get(self.what, WhyCode.NEEDS_NODE))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -308,7 +324,10 @@ def too_few(request: ResourceRequest, free_count: int, reasons: Sequence[GpuRefu
     why = f": {', '.join(phrases)}" if phrases else ""
     is_busy = all(reason.is_allocated for reason in reasons)
     busy = BusyGpus(free_count, total_count) if is_busy else None
-    return Refusal(what="gpu", line=f"needs {requested}, and {are_free}{why}", busy=busy)
+    coded = Why.of(WhyCode.NEEDS_GPUS, needed=request.gpu_count, free=free_count, total=total_count)
+    return Refusal(
+        what="gpu", line=f"needs {requested}, and {are_free}{why}", busy=busy, gpus=coded
+    )
 
 
 def _plural(reason: str, count: int) -> str:

@@ -4,7 +4,7 @@ A row with a `scheduler` field is a Slurm job or a pod, which esnode cannot stop
 """
 
 from collections.abc import Hashable, Iterator
-from typing import NotRequired, TypedDict
+from typing import NotRequired, TypedDict, cast
 
 from cluster.base.members import RESPONDING_STATES
 from cluster.base.structs import replace
@@ -28,12 +28,13 @@ from esnode.views.console.store import (
     SCHEDULER,
     Query,
     View,
+    jobs_of_node,
 )
 from esnode.views.console.table import Table
 from esnode.views.console.theme import level_of
 from esnode.views.text.cluster_text import Units, find
 from esnode.views.text.gpu_names import named_gpus
-from esnode.views.text.jobs.queue import fold_sweeps, queue_columns, time_left_columns
+from esnode.views.text.jobs.queue import queue_columns, sweep_reason, time_left_columns
 from esnode.views.text.jobs.table import (
     SHORT,
     cluster_job_columns,
@@ -136,12 +137,20 @@ def job_table(view: View, node: str | None = None) -> Table[AnyJob]:
     """The jobs of the cluster or of one node, active ones first."""
     rows: list[AnyJob] = []
     notes: list[str] = []
-    if listing := view.read_slowly(CLUSTER_JOBS):
-        rows += (job for job in listing["jobs"] if node in (None, job["node"]))
+    query = CLUSTER_JOBS if node is None else jobs_of_node(_name_of(view, node))
+    if listing := view.read_slowly(query):
+        rows += (
+            job | {"why": sweep_reason(job, job["why"])}
+            for job in listing["jobs"]
+            if node in (None, job["node"])
+        )
         sources = [source for source in listing["nodes"] if node in (None, source["node"])]
         notes = [*missing_jobs(sources), *speed_notes(listing["jobs"])]
-    why_missing = view.why_missing(CLUSTER_JOBS)
-    entry = view.store.entries[CLUSTER_JOBS]
+        if any(part["has_more"] for part in listing.get("parts", ())):
+            total = sum(part["job_count"] for part in listing["parts"])
+            notes.append(f"These are the first of {total:,} jobs, which `esnode jobs --all` lists")
+    why_missing = view.why_missing(query)
+    entry = view.store.entries[query]
     # Without the cluster's list, show the jobs of the connected node.
     if not listing and entry.error and node is None:
         rows = _local_jobs(view)
@@ -149,14 +158,11 @@ def job_table(view: View, node: str | None = None) -> Table[AnyJob]:
         notes = [] if entry.error_code == "no-cluster" else [f"Only this node: {entry.error}"]
     rows.sort(key=lambda job: job["phase"] in PAST_PHASES)
     empty = why_missing or "No jobs. Start one with `esnode job submit`."
-    more_counts: dict[str, int] = {}
-    if node is None:
-        rows, more_counts = fold_sweeps(rows)
-    if more_counts:
+    if any("sweep_count" in job for job in rows):
         notes.append("+N: more jobs of that sweep, which `esnode jobs --all --wide` lists")
 
     def name_of(job: AnyJob, units: object) -> str:
-        more_count = more_counts.get(job["id"])
+        more_count = cast("int", job.get("sweep_count", 1)) - 1
         return name.write(job, Units.AUTO) + (f" +{more_count}" if more_count else "")
 
     job_id, name, *details, reason = cluster_job_columns(rows)
@@ -170,6 +176,12 @@ def job_table(view: View, node: str | None = None) -> Table[AnyJob]:
         notes=few(notes),
         keys=_KEYS,
     )
+
+
+def _name_of(view: View, node_id: str) -> str:
+    cluster = view.read(CLUSTER)
+    nodes = cluster["nodes"] if cluster else ()
+    return next((node["name"] for node in nodes if node["id"] == node_id), "")
 
 
 def _local_jobs(view: View) -> list[AnyJob]:

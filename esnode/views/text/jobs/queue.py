@@ -1,21 +1,14 @@
-"""A job's position, expected start and time left, and the folding of a sweep's rows."""
+"""A job's position, expected start and time left, and the reason of a sweep's row."""
 
 import math
-import re
 from collections.abc import Sequence
 from datetime import datetime
-from typing import cast
 
 from esnode.base.clock import unix_seconds
 from esnode.base.text import duration
-from esnode.model.documents.jobs import AnyJob, JobDocument
-from esnode.model.hidden_names import HIDDEN
-from esnode.model.job_states import JobState, Phase
+from esnode.model.documents.jobs import AnyJob, JobDocument, ListedJobRow
 from esnode.views.text.tables import fields
 from esnode.views.text.tables.columns import ALWAYS, Column
-
-_FOLDED_JOBS_MIN = 4
-_NUMBER = re.compile(r"\d+(\.\d+)?(e-?\d+)?")
 
 TIME_LEFT_COLUMN: Column[AnyJob] = fields.seconds(
     "TIME_LEFT", "time_left_seconds", write=duration, keeps=9
@@ -35,51 +28,9 @@ def with_time_left(job: AnyJob, reason: str) -> str:
     return "; ".join(filter(None, (reason, f"time left: {duration(seconds)}")))
 
 
-def fold_sweeps[Job: AnyJob](jobs: Sequence[Job]) -> tuple[list[Job], dict[str, int]]:
-    """Keep the first job of each sweep; also return how many more each stands for, by job ID.
-
-    A sweep is one user's jobs in the same state, whose names differ only in their numbers.
-    Running jobs keep their rows, because each has its own figures. Jobs that ended in different
-    ways, as with different exit codes, are different sweeps.
-    """
-    sweeps: dict[object, list[Job]] = {}
-    for job in jobs:
-        sweeps.setdefault(_sweep_of(job), []).append(job)
-    shown = []
-    more_counts = {}
-    for job in jobs:
-        key = _sweep_of(job)
-        sweep = sweeps[key]
-        if key is None or len(sweep) < _FOLDED_JOBS_MIN:
-            shown.append(job)
-        elif job is sweep[0]:
-            shown.append(_standing_for(sweep))
-            more_counts[job["id"]] = len(sweep) - 1
-    return shown, more_counts
-
-
-def _standing_for[Job: AnyJob](sweep: Sequence[Job]) -> Job:
-    """Return a sweep's first job. Its reason says so if it is not that of all the others."""
-    first = sweep[0]
-    if all(_reason_of(job) == _reason_of(first) for job in sweep):
-        return first
-    return cast("Job", {**first, "why": f"reasons differ; {first['name']}: {_reason_of(first)}"})
-
-
-def _reason_of(job: AnyJob) -> str:
-    return str(job.get("why", ""))
-
-
-def _sweep_of(job: AnyJob) -> tuple[object, ...] | None:
-    if job.get("scheduler") or job.get("phase") not in (Phase.QUEUED, Phase.ENDED, JobState.HELD):
-        return None
-    if job["name"] == HIDDEN:  # such jobs may belong to anyone
-        return None
-    stem = _NUMBER.sub("0", job["name"])
-    node = job.get("node") if job["state"] == JobState.HELD else None
-    state = job["state"], job.get("last_state"), job.get("is_cancelled")
-    end = re.split("[:;]", _reason_of(job))[0] if job["phase"] == Phase.ENDED else None
-    return job["user"], stem, state, job["gpu_count"], node, end
+def sweep_reason(job: ListedJobRow, reason: str) -> str:
+    """Mark the reason of a sweep's first job if it is not that of all the others."""
+    return f"reasons differ; {job['name']}: {reason}" if job.get("do_reasons_differ") else reason
 
 
 def start_unix_seconds(job: AnyJob) -> float | None:

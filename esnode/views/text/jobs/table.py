@@ -168,5 +168,10 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
                 yield _stuck_jobs_text(node["name"], is_slow=node.get("is_slow", False))
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
-        elif more := node["more_count"]:
+        elif (more := node["more_count"]) and node.get("is_older"):  # COMPAT(0.13)
+            yield (
+                f"node {name} has {more} more, which its older agent can neither list nor filter: "
+                "run `esnode jobs --local` on that node"
+            )
+        elif more:
             yield f"node {name} has {more} more: run `esnode jobs --local` on that node"

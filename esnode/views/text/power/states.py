@@ -8,6 +8,7 @@ is not.
 from typing import TYPE_CHECKING
 
 from cluster.status.unmet import UnmetKind
+from esnode.model.power_states import SlotState
 
 if TYPE_CHECKING:
     from esnode.model.documents.power import DomainStatus, SlotStatus
@@ -32,6 +33,11 @@ def slot_state(state: str) -> str:
 def state_of_slot(slot: SlotStatus) -> str:
     """As `slot_state`, but a node in shadow mode is `observing`."""
     return "observing" if slot.get("is_observing") else slot_state(str(slot.get("state") or "-"))
+
+
+def has_stale_demand(slot: SlotStatus) -> bool:
+    """Whether a slot's demand is the last that its silent node reported."""
+    return slot.get("state") == SlotState.SILENT and slot.get("demand_watts") is not None
 
 
 def is_reserve_low(verdict: RackVerdict | None) -> bool:

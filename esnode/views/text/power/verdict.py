@@ -130,17 +130,42 @@ def _slowing_fault(verdict: RackVerdict) -> VerdictCause | None:
     return verdict.get("cause") if verdict["limited_by"] == "rack" else None
 
 
-def capping_text(verdict: RackVerdict) -> str:
-    """Complete "the slowest job is capped ..."; empty if that is unknown."""
+def capping_text(verdict: RackVerdict, binding: DomainSummary | None = None) -> str:
+    """Complete "the slowest job is capped ..."; empty if that is unknown.
+
+    `binding` is a circuit, row or feed that holds the rack's nodes back.
+    """
     if not (source := verdict["limited_by"]):
         return ""
     fault = _slowing_fault(verdict)
     meanwhile = [f"while {cause_text(fault)}"] if fault else []
+    if (
+        source == "rack"
+        and binding
+        and (binding["limit_watts"] or not (fault or verdict["limit_watts"]))
+    ):
+        bound = "a temporary limit on" if binding["limit_watts"] else "the budget of"
+        if binding.get("is_fallback"):
+            bound = "the fallback of"
+        return ", ".join([f"by {bound} {cell_text(binding['id'])}", *meanwhile])
     # A temporary limit goes on capping the job after the fault is repaired, so name both.
     if source == "rack" and verdict["limit_watts"]:
         limit = "its fallback" if verdict.get("is_fallback") else "a temporary limit"
         return ", ".join([f"by {limit_source_text(source)} under {limit}", *meanwhile])
     return meanwhile[0] if meanwhile else f"by {limit_source_text(source)}"
+
+
+def prediction_text(verdict: RackVerdict) -> str:
+    """Say what enforcing the budget would do in shadow mode; empty if that is unknown."""
+    if (prediction := verdict.get("prediction")) is None:
+        return ""
+    caps = long_watts(prediction["highest_cap_watts"])
+    if prediction["lowest_cap_watts"] < prediction["highest_cap_watts"]:
+        caps = f"{long_watts(prediction['lowest_cap_watts'])} to {caps}"
+    text = f"enforcing it would cap the nodes at {caps}"
+    if (ratio := prediction["slowdown_ratio"]) is None:
+        return text
+    return f"{text}, and slow the present work by about {percent(ratio)}%"
 
 
 def unused_text(verdict: RackVerdict) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from esnode.model.documents.cluster import DomainSummary, RackStatus
-from esnode.model.domain_draw import used_ratio
+from esnode.model.domain_draw import highest_ratio, used_ratio
 from esnode.power.wiring.ids import is_circuit_domain
 from esnode.views.text.power.verdict import LEVELS, protection_level
 from esnode.views.web.gpu_map import gpu_map
@@ -46,7 +46,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         # Circuits are listed here only if they have a problem, or hold nodes back.
         if domain.get("problem") or _is_binding(domain) or not is_circuit_domain(domain["id"])
     ]
-    domains.sort(key=lambda domain: (not domain.get("problem"), -(used_ratio(domain) or 0.0)))
+    domains.sort(key=lambda domain: (not domain.get("problem"), -highest_ratio(domain)))
     jobs = by_attention(scene.jobs)
     return {
         "title": "Overview",
@@ -55,7 +55,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         else _without_cluster(scene),
         "totals": cluster["cluster"] if cluster else None,
         "only_verdict": racks[0]["verdict"] if len(racks) == 1 else None,
-        "work": work_of(verdicts) if cluster else None,
+        "work": work_of(verdicts, scene.binding_domain) if cluster else None,
         "racks": racks[:_RACKS_MAX],
         "rack_count": len(racks),
         "closest_circuits": dict(_closest_circuits(scene, racks[:_RACKS_MAX])),
@@ -64,7 +64,6 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "alerts": alerts_of(scene),
         "map": gpu_map(scene),
         "jobs": jobs[:_JOBS_MAX],
-        "job_count": len(jobs),
         "events": events_of(scene),
     }
 
@@ -77,7 +76,8 @@ def _closest_circuits(scene: Scene, racks: list[RackStatus]) -> Iterator[tuple[s
     """Yield each rack's fullest circuit, if that is closer to its bound than the rack itself."""
     for rack in racks:
         for circuit in scene.circuits_of(rack["id"])[:1]:
-            if (used_ratio(circuit) or 0.0) > (used_ratio(rack["verdict"]) or 0.0):
+            # Only what the rack is known to draw may keep its circuit off the page.
+            if highest_ratio(circuit) > (used_ratio(rack["verdict"]) or 0.0):
                 yield rack["id"], circuit
 
 

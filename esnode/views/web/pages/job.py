@@ -4,6 +4,7 @@ The web view first calls `read`, which fetches the page's JSON documents into a 
 `describe`, which computes the values of the template.
 """
 
+import re
 from collections.abc import Mapping
 from datetime import datetime
 from functools import partial
@@ -17,6 +18,7 @@ from esnode.model.job_states import LIVE_JOB_STATES
 from esnode.model.routes.cluster import TIMELINE
 from esnode.model.routes.control import REPORT
 from esnode.model.uncoded_text import job_step
+from esnode.sdk.jobs.job_filter import NO_OWN_JOB
 from esnode.views.text.jobs.table import job_title
 from esnode.views.text.jobs.training import progress_text, rate_text
 from esnode.views.text.usage import figure_cells
@@ -28,6 +30,7 @@ from esnode.views.web.scene import NotFound, Scene, together
 from esnode.views.web.trends import Trends
 
 _SHORT_ID_CHARACTERS = 8
+_ID_END = re.compile("[0-9a-z]{8,26}")
 _NAME_RUNS_MAX = 4
 _EVENTS_READ = 1000
 """A move causes about a dozen events, and the page lists every move."""
@@ -38,8 +41,10 @@ async def read(scene: Scene) -> None:
     rack = scene.address.rack
     await scene.read_cluster(*filter(None, [rack]))
     await scene.read_work(rack, with_ended=True)
-    if not _rows(scene):  # a node with many jobs lists only some
-        await scene.read_work(rack, with_ended=True, job=scene.address.subject[:26])
+    if not any("sweep_count" not in row for row in _rows(scene)):  # it is not on the first page
+        subject = scene.address.subject
+        job_id = subject if _ID_END.fullmatch(subject) else NO_OWN_JOB
+        await scene.read_work(rack, with_ended=True, is_folded=False, job=job_id, limit="10000")
     if rows := _rows(scene):
         reads = [partial(scene.read_events, _EVENTS_READ, job=rows[0]["id"][:256])]
         if rows[0]["state"] in LIVE_JOB_STATES:

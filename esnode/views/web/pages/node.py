@@ -12,7 +12,6 @@ from esnode.insights.history.minutes import series
 from esnode.model.documents.cluster import MemberStatus
 from esnode.power.forecast import record
 from esnode.views.text.cluster_text import find, long_watts
-from esnode.views.text.jobs.queue import fold_sweeps
 from esnode.views.text.tables.columns import is_silent_row
 from esnode.views.web.charts import Chart, Line, draw_lines, time_chart
 from esnode.views.web.gpu_charts import gpu_charts, history_of, read_node_history
@@ -37,7 +36,7 @@ async def read(scene: Scene) -> None:
     if scene.cluster and member is None:
         return
     reads = [
-        partial(scene.read_work, member["rack"] if member else ""),
+        partial(scene.read_work, member["rack"] if member else "", node=name),
         partial(scene.read_events, node=name),
     ]
     if member is None or not is_silent_row(member):
@@ -52,7 +51,6 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     if member is None and (scene.cluster or name != scene.own_name):
         raise NotFound(f"There is no node named {name} here.")
     gpus = [gpu for gpu in scene.gpus if gpu["node_name"] == name]
-    jobs = [job for job in scene.jobs if job["node_name"] == name]
     is_silent = member is not None and is_silent_row(member)
     charts = []
     if not is_silent:
@@ -61,16 +59,13 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
             *gpu_charts(scene, trends, gpus),
             host_chart(scene, trends, member),
         ]
-    shown, more_counts = fold_sweeps(jobs)
     return {
         "title": name,
         "node": member,
         "is_silent": is_silent,
         "gpus": gpus,
         "why_no_gpus": scene.document("gpus").get("unreachable", {}).get(name),
-        "jobs": by_attention(shown)[:_JOBS_MAX],
-        "more_counts": more_counts,
-        "job_count": len(jobs),
+        "jobs": by_attention(scene.jobs)[:_JOBS_MAX],
         "alerts": alerts_of(scene, lambda alert: alert["node"] == name),
         "charts": charts,
         "events": events_of(scene),

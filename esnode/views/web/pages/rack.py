@@ -10,6 +10,7 @@ drawn. The rack's power document lists its budget under the legacy key `currenci
 from functools import partial
 from typing import Any
 
+from esnode.base.clock import unix_seconds
 from esnode.insights.history.minutes import series
 from esnode.model.documents.cluster import RackStatus
 from esnode.model.documents.currents import CircuitCurrentStatus, MeterCurrentsStatus
@@ -18,12 +19,13 @@ from esnode.model.documents.power import DomainStatus, SlotStatus
 from esnode.model.documents.verdict import RackVerdict
 from esnode.model.domain_draw import bound_of
 from esnode.model.routes.node import DEMAND, MINUTE_HISTORY
-from esnode.model.routes.power import RACK_HISTORY
+from esnode.model.routes.power import LIMITS, NODE_POWER, RACK_HISTORY
 from esnode.power.forecast import record
 from esnode.views.text.cluster_text import long_watts
 from esnode.views.text.power.currents import current_state, meter_notes, meter_title
 from esnode.views.text.power.limits import limit_facts
 from esnode.views.text.power.states import STATE_WORDS, headroom_parts, state_of_slot
+from esnode.views.web.bound_line import limit_periods, refined, with_limits, without_false_breaches
 from esnode.views.web.charts import Chart, Line, draw_lines, time_chart
 from esnode.views.web.gpu_map import gpu_map
 from esnode.views.web.headline import rack_headline, work_of
@@ -31,7 +33,14 @@ from esnode.views.web.highest_draws import highest_rows
 from esnode.views.web.job_text import by_attention
 from esnode.views.web.notices import alerts_of
 from esnode.views.web.scene import NotFound, Scene, together
-from esnode.views.web.trends import Trends, merged_history, source_note, stored_series
+from esnode.views.web.trends import (
+    Stored,
+    Trends,
+    from_their_start,
+    merged_history,
+    source_note,
+    stored_series,
+)
 
 _JOBS_MAX = 25
 _METRICS = (
@@ -64,7 +73,12 @@ async def read(scene: Scene) -> None:
         partial(scene.read_work, name),
         partial(scene.read, "power", f"/v1/racks/{name}/power"),
         partial(_read_week, scene, name),
+        partial(scene.read, "limits", LIMITS.target()),
     ]
+    rack = _find(scene)
+    is_shadow = rack is not None and rack["verdict"]["protection"] == "shadow"
+    if is_shadow and name == scene.cluster["asked"]["rack"]:  # only its own nodes have each cap
+        reads.append(partial(scene.read, "own power", NODE_POWER.target()))
     # Only this period is short enough for the demand record's means to hide no minute.
     if name == scene.cluster["asked"]["rack"] and scene.address.period == "15m":
         reads.append(partial(scene.read_history, "demand", "/v1/demand", _METRICS))
@@ -93,7 +107,6 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     # `currencies` is the JSON key of the list of power domains.
     domains_of_rack: list[DomainStatus] = scene.document("power").get("currencies", [])
     domain = next(iter(domains_of_rack), None)
-    jobs = [job for job in scene.jobs if scene.racks_of_nodes.get(job["node_name"]) == name]
     circuits, above = scene.circuits_of(name), scene.domains_above(name)
     bounded = [summary["id"] for summary in (*circuits, *above) if not summary.get("parts")]
     week = scene.document_of("week", RACK_HISTORY)
@@ -105,10 +118,11 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "rack": rack,
         "verdict": verdict,
         "headline": rack_headline({name: verdict}, scene.domains_above),
-        "work": work_of({name: verdict}),
+        "work": work_of({name: verdict}, scene.binding_domain),
         "chart": _chart(scene, trends, verdict),
         "highest": highest_rows(week, name, [f"rack:{name}", *bounded]),
         "slots": list(map(_slot, domain["slots"])) if domain else [],
+        "predicted_caps": _predicted_caps(scene, name),
         "currents": list(map(_currents, domain.get("currents", ()))) if domain else [],
         "headroom": headroom,
         "limits": limit_facts(domain) if domain else [],
@@ -116,14 +130,25 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "domains": above,
         "alerts": alerts_of(scene, lambda alert: name in (alert["rack"], *alert.get("racks", ()))),
         "map": gpu_map(scene, name),
-        "jobs": by_attention(jobs)[:_JOBS_MAX],
-        "job_count": len(jobs),
+        "jobs": by_attention(scene.jobs)[:_JOBS_MAX],
     }
 
 
 def _find(scene: Scene) -> RackStatus | None:
     racks = scene.cluster["racks"] if scene.cluster else ()
     return next((rack for rack in racks if rack["id"] == scene.address.subject), None)
+
+
+def _predicted_caps(scene: Scene, rack: str) -> dict[str, int]:
+    """Return the cap that each slot would get if a budget in shadow mode were enforced."""
+    power = scene.document_of("own power", NODE_POWER)
+    return {
+        slot["slot"]: watts
+        for domain in (power["currencies"] if power else ())
+        if domain["currency"] == f"rack:{rack}"
+        for slot in domain["slots"]
+        if (watts := slot.get("predicted_cap_watts"))
+    }
 
 
 def _slot(slot: SlotStatus) -> dict[str, Any]:
@@ -162,13 +187,31 @@ def _shows_everything(demand: HistoryDocument | None, minutes: HistoryDocument |
     return stored_series(demand, record.BUDGET).covers(stored_series(minutes, series.BOUND))
 
 
+def _with_exact_limits(
+    scene: Scene, bound: Line, draws: list[Line], recorded: Stored
+) -> tuple[Line, list[Line]]:
+    """Correct the lines of the minute history, to which a short limit is too brief."""
+    limits = scene.document_of("limits", LIMITS)
+    periods = limit_periods(
+        limits["limits"] if limits else (), scene.address.subject, unix_seconds()
+    )
+    points = with_limits(bound.points, periods, recorded.step_seconds)
+    return bound._replace(points=points), [
+        line._replace(points=without_false_breaches(line.points, recorded, points))
+        if recorded.points
+        else line
+        for line in draws
+    ]
+
+
 def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
     demand = scene.document_of("demand", DEMAND)
     minutes = merged_history(
         [scene.document_of(name, MINUTE_HISTORY) for name in _MINUTE_DOCUMENTS]
     )
-    without_budget = stored_series(minutes, series.NO_BOUND).times
     is_fine = _shows_everything(demand, minutes)
+    minutes = minutes and from_their_start(minutes)
+    without_budget = stored_series(minutes, series.NO_BOUND).times
     history = demand if is_fine else minutes
     draws = (record.RACK_DRAW, series.MINUTE_DRAW)
     recorded = stored_series(history, *draws, series.PARTIAL_DRAW).times
@@ -177,6 +220,8 @@ def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
         stored = stored_series(history, *metrics)
         if is_bound := style in ("budget", "peak"):
             stored = stored.with_gaps_at((recorded - stored.times) | without_budget)
+        if style == "budget" and not is_fine:
+            stored = refined(stored, stored_series(demand, record.BUDGET))
         points = trends.points(("rack", scene.address.subject, style), watts, stored)
         return Line(label, style, points, is_bound=is_bound)
 
@@ -190,8 +235,13 @@ def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
             is_estimated_now=verdict["is_draw_estimated"],
         ),
         line("Draw of the reporting nodes", "gpu1", (series.PARTIAL_DRAW,), part),
+    ]
+    bound = line("Budget or limit", "budget", (record.BUDGET, series.BOUND), bound_of(verdict))
+    if not is_fine:
+        bound, lines = _with_exact_limits(scene, bound, lines, stored_series(minutes, series.BOUND))
+    lines += [
         line("Caps", "caps", (record.RACK_CAPS,), verdict["caps_watts"]),
-        line("Budget or limit", "budget", (record.BUDGET, series.BOUND), bound_of(verdict)),
+        bound,
         line("Peak", "peak", (record.RACK_PEAK, series.PEAK), verdict["peak_watts"]),
     ]
     if history and history["series"] and not is_fine:  # the minute history has no caps

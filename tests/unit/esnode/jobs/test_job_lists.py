@@ -5,25 +5,32 @@ import pytest
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
+from esnode.jobs.cluster.queries.listing import JobLister
 from esnode.jobs.cluster.queries.listing_wire import (
     RESPONSE_BYTES_MAX,
+    JobListRequest,
     ListedJob,
     describe_listed,
     listed,
     merge_job_lists,
-    select,
 )
 from esnode.jobs.document import JobView, summarize
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.state import JobTable
 from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, OTHER, ended, handed, starting, submitted
+from tests.support.harness.jobs.listed_cluster import JobsOnly, ListedCluster
 
 THIRD = JobId("01jd0000000000000000000002")
 
 
 def views(*records: object, **more: object) -> list[JobView]:
     return [JobView(job=job, **more) for job in JobTable(records)]  # type: ignore[arg-type]
+
+
+def select(records, *, is_all):
+    lister = JobLister(work=JobsOnly(records), peers=None, clock=None)
+    return lister.own_jobs(JobListRequest(is_all))
 
 
 def one(**more: object) -> ListedJob:
@@ -51,43 +58,23 @@ def test_job_list_round_trips() -> None:
 
 
 def test_running_jobs_come_first_and_ended_jobs_only_on_request() -> None:
-    known = views(
-        submitted(), starting(), ended(), submitted(OTHER), submitted(THIRD), starting(THIRD)
-    )
+    known = (submitted(), starting(), ended(), submitted(OTHER), submitted(THIRD), starting(THIRD))
 
     assert [reported.job for reported in select(known, is_all=False).jobs] == [THIRD, OTHER]
     assert [reported.job for reported in select(known, is_all=True).jobs] == [THIRD, OTHER, JOB]
 
 
 def test_jobs_omitted_from_a_full_response_are_counted() -> None:
-    (view,) = views(submitted(), waits=("ü" * 300,))
+    cluster = ListedCluster(1)
+    for _ in range(500):
+        cluster.add("n1", "ticker", reason="ü" * 300)
 
-    listing = select([view] * 500, is_all=False)
+    listing = cluster.listers["n1"].own_jobs(JobListRequest(is_all=False))
 
     assert len(encode_job_list(listing.jobs, listing.more_count)) <= RESPONSE_BYTES_MAX + 100
     assert len(listing.jobs) > 50
     assert len(listing.jobs) + listing.more_count == 500
     assert listing.more_waiting_count == listing.more_count
-
-
-def test_a_sweep_leaves_room_for_the_head_of_the_queue_and_for_other_users():
-    (view,) = views(submitted())
-    (past,) = views(submitted(), starting(), ended())
-
-    def copy(of, name, uid):
-        owner = replace(of.job.owner, uid=uid, user=f"user{uid}")
-        spec = replace(of.job.spec, name=name)
-        return replace(of, job=replace(of.job, owner=owner, spec=spec))
-
-    sweep = [copy(view, f"sweep-{number}", 1) for number in range(2000)]
-    others = [copy(past, "finished", 2), *sweep, copy(view, "late", 3)]
-
-    listing = select(others, is_all=True)
-
-    names = [job.name for job in listing.jobs]
-    assert names[:50] == [f"sweep-{number}" for number in range(50)]
-    assert names[-2:] == ["late", "finished"]
-    assert len(names) + listing.more_count == 2002
 
 
 def test_migrating_job_is_listed_once_at_its_current_node() -> None:
@@ -139,3 +126,8 @@ def test_running_jobs_reason_names_its_own_power_limit() -> None:
 def test_long_reason_is_cut_between_words() -> None:
     (view,) = views(submitted(), waits=("GPU-ce12ce12 " * 40,))
     assert listed(view).why.endswith(" GPU-ce12ce12...")
+
+
+def test_long_reason_keeps_whole_clauses() -> None:
+    (view,) = views(submitted(), waits=("; ".join(["n1 needs 1 GPU, and 0 of 8 are free"] * 40),))
+    assert listed(view).why.endswith("0 of 8 are free; ...")

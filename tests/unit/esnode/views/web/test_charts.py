@@ -26,9 +26,10 @@ def drawn(monkeypatch):
     start = unix_seconds() - 8 * STEP_SECONDS
 
     def chart(title, lines, *arguments, **options):
+        shift_seconds = 60 if title == "Power" else 0  # a rack's minutes are dated by their start
         for line, points in zip(lines, drawn_points(lines), strict=True) if "ower" in title else ():
             lines_by_style[line.style] = {
-                round((at - start) / STEP_SECONDS): value
+                round((at + shift_seconds - start) / STEP_SECONDS): value
                 for at, value in points
                 if value is not None
             }
@@ -186,3 +187,66 @@ async def test_week_across_a_change_of_summer_time_is_labelled_in_local_time():
     assert chart.svg
     assert len(labels) >= 3
     assert {datetime.fromtimestamp(one["value"], clock.zone).hour for one in labels} == {0}
+
+
+@pytest.fixture
+def value_at(monkeypatch):
+    """Return the value of a line of the rack's chart, some seconds after the history's start."""
+    drawn_lines = {}
+    start = unix_seconds() - 8 * STEP_SECONDS
+
+    def chart(title, lines, *arguments, **options):
+        drawn_lines.update({line.style: line.points for line in lines})
+        return time_chart(title, lines, *arguments, **options)
+
+    def value(style, seconds):
+        return [watts for at, watts in drawn_lines[style] if at <= start + seconds][-1]
+
+    monkeypatch.setattr("esnode.views.web.pages.rack.time_chart", chart)
+    return value
+
+
+def with_limit(served, start_seconds, end_seconds, watts):
+    start = unix_seconds() - 8 * STEP_SECONDS
+    limit = {"rack_watts": {"r01": watts}, "state": "ended"}
+    limit |= {"start_unix_seconds": start + start_seconds, "end_unix_seconds": start + end_seconds}
+    return served | {"/v1/power/limits": {"limits": [limit]}}
+
+
+@pytest.mark.parametrize("period", ["15m", "7d"])
+async def test_limit_that_no_whole_minute_had_is_drawn_and_looks_like_no_breach(value_at, period):
+    served = served_with({series.MINUTE_DRAW: [3370] * 8, series.BOUND: [4000] * 8})
+
+    await pages_of(with_limit(served, 200, 260, 2500)).html(f"rack=r01&period={period}")
+
+    times = (195, 205, 255, 265)
+    assert [value_at("budget", at) for at in times] == [4000, 2500, 2500, 4000]
+    assert [value_at("draw", at) for at in times] == [3370, None, None, 3370]
+
+
+async def test_breach_of_a_long_limit_stays_and_its_steps_are_exact(value_at):
+    bounds = [4000, 4000, 4000, 2500, 2500, 2500, 4000, 4000]
+    served = served_with({series.MINUTE_DRAW: [3370] * 8, series.BOUND: bounds})
+
+    await pages_of(with_limit(served, 110, 370, 2500)).html("rack=r01&period=3h")
+
+    assert [value_at("budget", at) for at in (105, 115, 365, 375)] == [4000, 2500, 2500, 4000]
+    assert value_at("draw", 250) == 3370
+
+
+async def test_finer_record_shows_a_new_budget_from_its_first_seconds(value_at):
+    served = served_with(
+        {
+            series.MINUTE_DRAW: [3370] * 8,
+            series.NO_BOUND: [1] * 4,
+            series.BOUND: [None] * 4 + [4000] * 4,
+        }
+    )
+    start_ms = 1000 * (unix_seconds() - 8 * STEP_SECONDS)
+    points = [(start_ms + 1000 * seconds, 4000) for seconds in range(120, 600, 6)]
+    fine = {"name": record.BUDGET, "labels": {}, "points": points}
+    served["/v1/demand"] = {"series": [fine], "step_ms": 6000}
+
+    await pages_of(served).html("rack=r01")
+
+    assert [value_at("budget", at) for at in (100, 125, 200)] == [None, 4000, 4000]

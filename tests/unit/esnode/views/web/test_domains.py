@@ -50,7 +50,7 @@ async def test_circuits_alert_leads_to_its_rack_and_is_listed_there():
     served["/v1/cluster"]["warnings"].append(warning | {"text": text, "since_seconds": None})
     pages = pages_of(served)
 
-    assert '<a href="?rack=r01#bounds"><b>bank:r01.b2</b>' in await pages.html()
+    assert '<a class="place" href="?rack=r01#bounds"><b>bank:r01.b2</b>' in await pages.html()
     assert text[1:] in visible_text(await pages.html("rack=r01"))
 
 
@@ -84,3 +84,27 @@ async def test_closest_circuit_comes_first_and_is_on_the_overview():
     assert overview["r01 closest circuit"].endswith("l2, is at 95% and holds nodes back.")
     assert overview["phase:r01.l2 draw"] == "1.90 kW of 2.00 kW (95%)"
     assert [name for name in rack if "phase" in name] == ["phase:r01.l2 draw", "phase:r01.l1 draw"]
+
+
+@pytest.mark.parametrize(
+    ("highest_watts", "expected"),
+    [(2320, "may be at up to 97%"), (None, "is at 20% or more")],
+)
+async def test_circuit_with_a_silent_node_is_ranked_by_the_most_that_it_may_draw(
+    highest_watts, expected
+):
+    silent = domain(
+        "phase:r01.l1", 480, 2390, is_draw_complete=False, highest_draw_watts=highest_watts
+    )
+    pages = pages_of(served_with(domain("bank:r01.b1", 1240, 2390), silent))
+
+    closest = figures(await pages.html())["r01 closest circuit"]
+
+    assert closest.startswith(f"The closest circuit, phase:r01.l1, {expected}")
+
+
+async def test_slowest_job_is_blamed_on_the_limit_of_its_bank():
+    bank = domain("bank:r01.b1", 1500, 2390, limit_watts=1590, is_binding=True)
+    pages = pages_of(served_with(bank, limited_by="rack"))
+
+    assert "capped by a temporary limit on bank:r01.b1" in visible_text(await pages.html())

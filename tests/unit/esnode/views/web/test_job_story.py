@@ -6,7 +6,7 @@ from cluster.base.structs import replace
 from esnode.agent.api.names.documents import without_names
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
-from esnode.jobs.cluster.queries.listing import held_job
+from esnode.jobs.cluster.queries.held_rows import held_job
 from esnode.jobs.cluster.queries.listing_wire import describe_listed, listed
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
 from esnode.jobs.document import JobView
@@ -17,11 +17,11 @@ from esnode.jobs.model.records import Result, Resumed, Stopped
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.time_limits import time_limit_reason
 from esnode.model.routes.jobs import CLUSTER_JOBS
-from esnode.views.text.jobs.queue import fold_sweeps
 from esnode.views.text.jobs.table import missing_jobs
 from tests.support.builders import job_backups
 from tests.support.builders.calls import decode_job_list, encode_job_list
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
+from tests.support.harness.jobs.listed_cluster import ListedCluster
 from tests.support.harness.views.web_pages import figures, visible_text
 from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
@@ -179,21 +179,12 @@ def sweep(reasons, **fields):
     ]
 
 
-def test_jobs_with_different_exit_codes_have_their_own_rows():
-    reasons = [f"ended with code {code}" for code in (1, 2, 1, 1, 137, 1)]
-
-    shown, more_counts = fold_sweeps(sweep(reasons, phase="ended", state="failed"))
-
-    assert [job["why"][16:] for job in shown] == ["1", "2", "137"]
-    assert more_counts == {"0": 3}
-
-
 async def test_folded_row_does_not_give_one_jobs_reason_for_all():
-    served = documents()
-    jobs = sweep([f"waits for stage{number}" for number in range(1, 5)], node_name="n1")
-    served["/v1/cluster/jobs"]["jobs"] = jobs
+    cluster = ListedCluster()
+    for number in range(4):
+        cluster.add(f"n{1 + number % 2}", f"sweep-{number}", reason=f"waits for stage{number + 1}")
 
-    text = visible_text(await pages_of(served).html("view=jobs"))
+    text = visible_text(await cluster.html("view=jobs"))
 
     assert "and 3 more" in text
     assert "Reasons differ; sweep-0: waits for stage1" in text
@@ -203,7 +194,8 @@ async def test_jobs_with_hidden_names_show_their_ids_and_are_not_folded():
     served = documents()
     jobs = sweep(["ended with code 3; worker.py of ana"] * 4, phase="ended", node_name="n1")
     listing = served["/v1/cluster/jobs"]
-    listing["jobs"] = [job | {"id": f"{JOB[:-1]}{job['id']}", "state": "failed"} for job in jobs]
+    failed = {"state": "failed", "why_code": "exited", "why_fields": {"exit_code": 3}}
+    listing["jobs"] = [job | failed | {"id": f"{JOB[:-1]}{job['id']}"} for job in jobs]
     served["/v1/cluster/jobs"] = without_names(listing, CLUSTER_JOBS.document) | {"notice": "!"}
     pages = pages_of(served)
 
@@ -243,3 +235,23 @@ async def test_free_filter_includes_room_on_a_shared_gpu():
     gpu |= {"availability": "in_use", "is_shared": True, "shared_left_bytes": 2**33}
 
     assert "Shared, 8.0 GiB left" in await pages_of(served).html("view=gpus&show=free")
+
+
+@pytest.mark.parametrize("hides_names", [False, True])
+async def test_each_job_of_a_shared_gpu_is_a_link_with_its_user(hides_names):
+    served = documents()
+    (job,), (gpu,) = served["/v1/cluster/jobs"]["jobs"], served["/v1/cluster/gpus"]["gpus"]
+    names = ("(hidden)",) * 2 if hides_names else ("first", "second")
+    served["/v1/cluster/jobs"]["jobs"] = [
+        job | {"id": f"0000000{at}", "name": name, "user": f"user{at}"}
+        for at, name in enumerate(names)
+    ]
+    gpu |= {"jobs": list(names), "job_ids": ["00000000", "00000001"], "users": ["user0", "user1"]}
+    gpu |= {"is_shared": True, "shared_left_bytes": 2**33, "is_room_claimed": True}
+
+    markup = await pages_of(served).html("view=gpus")
+
+    first, second = ("00000000", "00000001") if hides_names else names
+    assert f"{first} (user0), {second} (user1)" in visible_text(markup)
+    assert 'href="?job=00000001"' in markup
+    assert "8.0 GiB left, which a waiting job keeps from the jobs behind it" in visible_text(markup)

@@ -12,7 +12,7 @@ from esnode.insights.accounting.usage import (
     UsageRow,
 )
 from esnode.model.documents.report import UsageReport
-from tests.support.harness.views.web_pages import visible_text
+from tests.support.harness.views.web_pages import figures, visible_text
 from tests.unit.esnode.agent.api.routes.test_view import documents, pages_of
 
 NOON = 1_583_064_000  # 2020-03-01T12:00:00Z
@@ -51,3 +51,13 @@ def test_names_from_a_copy_are_hidden_like_any_others():
 
         assert "ada" in str(report)
         assert not any(name in str(without_names(report, UsageReport)) for name in ("ada", "train"))
+
+
+async def test_page_has_the_total_charge():
+    usage = Usage(7200, charge=5.0, charged_seconds=7200)
+    page = UsagePage(rows=[UsageRow(Consumer("slurm", "7", "train", "ada"), usage)], currency="EUR")
+    report = build_report(UsageQuery(by="user"), [("n1", "r01", page)], {}, NOON)
+
+    markup = await pages_of(documents() | {"/v1/report": report}).html("view=usage")
+
+    assert figures(markup)["total charge"] == "5.00 EUR"

@@ -15,6 +15,7 @@ from esnode.agent.api.names.series import scrape_without_names
 from esnode.base.inputs.errors import BadValue
 from esnode.config import Config
 from esnode.config.name_access import parse_viewer
+from esnode.model.documents.jobs import ClusterJob
 from esnode.model.routes.table import ROUTES
 from esnode.telemetry.metrics.render import escape_label
 from tests.support.harness.agent.agents import REPOSITORY
@@ -164,3 +165,28 @@ def test_number_is_an_id_only_for_slurm(kind, is_kept):
 
 def test_process_with_a_numeric_name_is_hidden():
     assert "4711" not in scrape_without_names('esnode_process_memory_bytes{name="4711"} 5\n')
+
+
+@pytest.mark.parametrize(
+    ("coded", "why", "fields"),
+    [
+        ({}, "(hidden)", None),
+        ({"why_code": "later", "why_fields": {"owner": "ada", "count": 2}}, "(hidden)", {}),
+        (
+            {"why_code": "exited", "why_fields": {"exit_code": 3, "script": "ada.py"}},
+            "ended with code 3",
+            {"exit_code": 3},
+        ),
+        (
+            {"why_code": "exited", "why_fields": {"exit_code": "ada"}},
+            "ended with code (hidden)",
+            {"exit_code": "(hidden)"},
+        ),
+    ],
+)
+def test_unknown_code_or_field_of_a_reason_is_hidden(coded, why, fields):
+    job = {"why": "ended with code 3; ada's worker", **coded}
+
+    shown = documents.without_names(job, ClusterJob)
+
+    assert (shown["why"], shown.get("why_fields")) == (why, fields)

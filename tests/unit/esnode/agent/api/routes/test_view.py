@@ -8,6 +8,7 @@ import subprocess
 import sys
 from dataclasses import replace
 from html.parser import HTMLParser
+from urllib.parse import parse_qsl
 
 import pytest
 import trio
@@ -22,6 +23,8 @@ from esnode.federation.status.document import ReportedNodeState
 from esnode.insights.accounting.report import build_report
 from esnode.insights.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
 from esnode.power.wiring.ids import rack_tag
+from esnode.sdk.jobs.job_filter import JobFilter
+from esnode.views.text.jobs.table import has_ended, is_waiting
 from esnode.views.web.address import Address
 from esnode.views.web.trends import Stored, Trends
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
@@ -29,7 +32,7 @@ from tests.support.harness.views.web_pages import Pages, figures, visible_text
 
 HOSTILE = '<script>alert(1)</script>"><img src=x onerror=alert(1)>`<b>`{{7*7}}\u202e'
 QUERIES = ("", "rack=r01", "node=n1", "node=n2", "view=jobs", "job=7", "view=usage", "map=heat")
-LISTS = ("view=gpus", "view=events&show=all", "view=jobs&show=failed&user=")
+LISTS = ("view=gpus", "view=events&show=all", f"view=jobs&show=failed&user={HOSTILE}")
 
 
 def documents(text="train", *, second=MemberState.ALIVE):
@@ -60,6 +63,7 @@ def documents(text="train", *, second=MemberState.ALIVE):
         "/v1/cluster/jobs": {
             "jobs": [job],
             "nodes": [{"name": "n1", "node": "ab", "trouble": "", "more_count": 0}],
+            "parts": [],
         },
         "/v1/cluster/gpus": {"gpus": [gpu], "unreachable": {"n2": text}, "warning": None},
         "/v1/cluster/timeline": {"events": [event]},
@@ -68,7 +72,33 @@ def documents(text="train", *, second=MemberState.ALIVE):
 
 
 def pages_of(served):
-    return Pages(lambda target: served.get(target.partition("?")[0]))
+    def answer(target):
+        path, _, query = target.partition("?")
+        document = served.get(path)
+        if path == "/v1/cluster/jobs" and document:
+            return selected_jobs(document, dict(parse_qsl(query)))
+        return document
+
+    return Pages(answer)
+
+
+def selected_jobs(listing, query):
+    """Filter, order and count ready-made rows. `test_job_pages.py` has the real route."""
+
+    def part_of(job):
+        return "ended" if has_ended(job) else "waiting" if is_waiting(job) else "running"
+
+    users, states = (frozenset(query.get(key, "").split()) for key in ("user", "state"))
+    jobs = JobFilter(frozenset() if "notice" in listing else users, states).select(listing["jobs"])
+    jobs = [job for job in jobs if query.get("node") in (None, job["node_name"])]
+    jobs.sort(key=lambda job: job.get("queue_position") or 0)
+    whole = {"is_count_complete": True, "has_more": False, "next_cursor": None}
+    parts = [
+        whole | {"part": part, "job_count": sum(part_of(job) == part for job in jobs)}
+        for part in ("running", "waiting", "ended")
+    ]
+    jobs = [job for job in jobs if query.get("part") in (None, part_of(job))]
+    return listing | {"jobs": jobs, "parts": parts}
 
 
 class Elements(HTMLParser):

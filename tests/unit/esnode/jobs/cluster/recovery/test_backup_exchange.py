@@ -18,7 +18,7 @@ from cluster.base.structs import replace
 from cluster.migration.cancellation import NO_NODE
 from cluster.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.jobs.cluster.queries.listing import held_job
+from esnode.jobs.cluster.queries.held_rows import held_job
 from esnode.jobs.cluster.recovery import backup_store
 from esnode.jobs.cluster.recovery.backup_sender import BackupSender
 from esnode.jobs.cluster.recovery.backup_store import BackupStore

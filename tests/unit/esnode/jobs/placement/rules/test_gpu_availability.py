@@ -1,5 +1,6 @@
 """A GPU is shown as free exactly if the scheduler would start a job on it."""
 
+import math
 import random
 
 import pytest
@@ -8,7 +9,8 @@ from cluster.base.structs import replace
 from cluster.status.work import GpuCounts, WorkDigest, add_work, decode_work, encode_work
 from esnode.jobs.placement.rules.availability import availability_by_gpu
 from esnode.jobs.placement.rules.filters import GIB, apply_allocation, fit
-from esnode.jobs.placement.rules.machine import PowerCapacity
+from esnode.jobs.placement.rules.machine import GpuShare, PowerCapacity
+from esnode.model.coded_reasons import WhyCode, without_names
 from tests.support.builders.placing_places import gpu, machine, need
 
 CASES = {
@@ -60,3 +62,31 @@ def test_counts_survive_gossip_and_one_older_agent_makes_the_sum_unknown():
     assert add_work([work, work]).gpus.closed == 8
     assert add_work([work, WorkDigest()]).gpus is None
     assert decode_work((*encode_work(work)[:-1], (1, -2, 3, 4, True))).gpus is None
+
+
+def test_shared_gpu_shows_its_real_room_while_a_job_waits_for_it():
+    share = GpuShare(job="a", user="ada", declared_bytes=20 * GIB)
+    shared = gpu(0, holders=("a",), shares=(share,), reports_process_memory=True)
+    node = machine(places=[shared])
+
+    (alone,) = availability_by_gpu(node, None).values()
+    (claimed,) = availability_by_gpu(node, None, {shared.uuid: math.inf}).values()
+    (closed,) = availability_by_gpu(node, "drained").values()
+
+    assert claimed.shared_left_bytes == alone.shared_left_bytes > 50 * GIB
+    assert (alone.is_room_claimed, claimed.is_room_claimed) == (False, True)
+    assert closed.shared_left_bytes == 0
+
+
+@pytest.mark.parametrize(
+    ("values", "public_text"),
+    [
+        ({"is_up": False}, "the GPU does not answer"),
+        ({"is_taking_work": False, "away_reason": "for ada"}, WhyCode.GPU_EXCLUDED.meaning),
+        ({"holders": ("a",), "holder_name": "ada", "is_set_aside": True}, "reserved for (hidden)"),
+    ],
+)
+def test_reason_loses_only_its_names_for_a_caller_who_may_not_see_them(values, public_text):
+    (assessed,) = availability_by_gpu(machine(places=[gpu(0, **values)]), None).values()
+
+    assert without_names(assessed.why.code, dict(assessed.why.fields)).text == public_text

@@ -17,6 +17,7 @@ from esnode.jobs.placement.rules.filters import BusyGpus
 from esnode.jobs.placement.rules.machine import NodeCapacity, PowerCapacity, release
 from esnode.jobs.placement.rules.preemption import Preemption, PreemptionHistory, PreemptionPolicy
 from esnode.jobs.placement.rules.request import ResourceRequest
+from esnode.model.coded_reasons import Why, WhyCode
 from tests.support.builders.placing_places import gpus, machine, need, running, with_jobs
 
 NOW = 50_000.0
@@ -60,6 +61,7 @@ def test_jobs_are_placed_in_queue_order() -> None:
         lines=("needs 8 GPUs, and 0 of 8 are free: 8 are allocated to high",),
         kept_on="n1",
         busy=BusyGpus(free_count=0, total_count=8),
+        why=Why.of(WhyCode.NEEDS_GPUS, needed=8, free=0, total=8),
     )
 
 
