@@ -6,7 +6,6 @@ import random
 import re
 import textwrap
 import zipfile
-from unittest import mock
 
 import pytest
 from click.testing import CliRunner
@@ -187,13 +186,13 @@ def test_damaged_zstd_member_of_an_archive_gives_one_error(tmp_path):
     assert "logs.zip/n2.csv: " in run(tmp_path, two_nodes(), f"--file={path}").stderr
 
 
-def test_recommendation_says_why_faster_fixed_limits_are_no_choice():
+def test_recommendation_says_why_faster_fixed_limits_are_no_choice(monkeypatch):
     gain = {"points": -11.0, "against": "best_fixed", "method": "peak"}
     advice = {"method": "peak", "command": "set", "steps": [], "gain": gain}
     outlook = {"rows": [{"missing_watts": 0}], "peak_watts": 3500, "recommendation": advice}
     outlook["added_nodes"] = {"peak": 2, "best_fixed": 1}
+    monkeypatch.setattr(verdict, "growth", lambda outlook: ())
 
-    with mock.patch.object(verdict, "growth", return_value=()):
-        (line,) = verdict.recommendation({"outlook": outlook})
+    (line,) = verdict.recommendation({"outlook": outlook})
 
     assert "are 11 points faster, but they keep the budget only while demand stays" in line
