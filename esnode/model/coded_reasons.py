@@ -21,6 +21,7 @@ class WhyCode(Code):
     EXITED = "exited", "ended with code {exit_code}"
     SIGNALLED = "signalled", "ended by signal {signal}"
     OUT_OF_MEMORY = "out-of-memory", "the kernel killed a process: out of memory"
+    TRAINING_KILLED = "training-killed", "a training was killed before it had finished"
     START_REFUSED = "start-refused", "cannot start"
     NOT_STARTED = "not-started", "not started"
     CANCELLED = "cancelled", "cancelled"

@@ -21,6 +21,8 @@ def why_ended(job: Job) -> Why | None:
         return Why.of(WhyCode.INTERRUPTED)
     if job.has_oom_kill and job.result is Result.FAILED:
         return Why.of(WhyCode.OUT_OF_MEMORY)
+    if job.exit_code == 0 and job.result is Result.FAILED:  # its script has hidden the kill
+        return Why.of(WhyCode.TRAINING_KILLED)
     if job.exit_signal is not None:
         return Why.of(WhyCode.SIGNALLED, signal=job.exit_signal)
     if job.exit_code is not None:
