@@ -143,7 +143,7 @@ async def test_other_nodes_fill_the_outages_in_a_racks_chart(drawn, period):
     by_node = {"n1": minutes({0, 1, 6, 7}), "n2": minutes(set(range(6)))}
     served = served_with({})
     served["/v1/racks/r01/history"]["nodes"] = list(by_node)
-    times = [at for at, _ in by_node["n1"]["series"][0]["points"]]
+    times = [at - 60_000 for at, _ in by_node["n1"]["series"][0]["points"]]  # the minutes' starts
     fine = [
         {"name": name, "labels": {}, "points": [(at, 3370) for at in times]}
         for name in (record.RACK_DRAW, record.BUDGET)
