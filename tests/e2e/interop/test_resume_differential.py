@@ -470,7 +470,6 @@ try:
     runpy.run_path({script!r}, run_name="__main__")
 except {error}:
     print("pruned", flush=True)
-    os._exit(0)
 """
 
 
