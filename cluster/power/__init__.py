@@ -14,7 +14,7 @@ These only lower a cap below what the node's shares are worth:
 - `limit_schedule` and `limit_enforcer`: temporary limits, and the fallback that `feeds` triggers.
 - `confirmed`: the budget at which a silent member counts, and for which its peers compensate.
 - `continuous_budget`, `regulator` and `minute_account`: the mean draw under a peak.
-- `emergency`: the throttle after a `meter` has shown an overload.
+- `emergency`: the throttle after a `meter` has shown an overload, as deep as `lasting_load` needs.
 - `freeze`: static caps on an operator's command.
 
 Beside them, `units`, `domain_ids` and `declarations` name shares, domains and the site file's

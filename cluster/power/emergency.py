@@ -8,18 +8,20 @@ lowers caps, so a false alarm costs throughput but never safety.
 
 A *witness* (a node that reads the meter) broadcasts a total *cut*, as a fraction of the rack's
 dynamic watts. Totals tolerate lost, duplicate and late messages, and two witnesses never cut twice.
-Lower priorities are cut more. A cut is held for at least a minute, then released in randomly timed
-steps. One witness can cut at most half, and only for a few minutes unless it is the only live
-reader.
+Lower priorities are cut more. Each request *holds* the depth that it asks for, for at least a
+minute. What no request holds is released in randomly timed steps. One witness can cut at most half,
+and only for a few minutes unless it is the only live reader.
 
-With independent rack meters, every node evaluates the gossiped total. A cut is then released only
-while the meters show room for the next step. If a meter is lost, the nodes' draw and the other load
-that it last measured must leave that room. A PDU's current above its rating counts like a metered
-excess in the domains that cover its circuit.
+With independent rack meters, every node evaluates the gossiped total. It then also holds the depth
+that a load outside the nodes still needs (`lasting_load`), and a release step uses at most half of
+the room that the meters show. If a meter stays lost, the nodes' draw and the other load that it
+last measured must leave room for a whole step. A PDU's current above its rating counts like a
+metered excess in the domains that cover its circuit.
 
 Source: S. Li et al., Thunderbolt, OSDI 2020 (multiplicative decrease, random release).
 """
 
+from collections import deque
 from collections.abc import Sequence
 from math import ceil, inf
 from random import Random
@@ -46,13 +48,21 @@ WITNESS_SECONDS = 5.0
 """Reports within this window corroborate each other."""
 HOLD_SECONDS_MIN = 60.0
 HOLD_SECONDS_MAX = 80.0
-"""After each report, the cut is held for a random time between the two limits."""
+"""Each request holds its depth for a random time between the two limits."""
 RELEASE_SECONDS_MIN = 5.0
 RELEASE_SECONDS_MAX = 10.0
 RELEASE_FACTOR = 0.7
 """The part of the cut that remains after a release step."""
 CUT_PARTS_MIN = 10_000
 """A smaller cut is released in one step."""
+LOST_SECONDS_MAX = 30.0
+"""A meter that is lost for a shorter time pauses the release, but does not renew the hold."""
+_STEP_RATIO_MIN = 0.03
+"""A smaller part of the cut is not worth a release step."""
+_ROOM_RATIO = 0.5
+"""The part of a meter's room that one step may use. Fans add to every watt that a GPU draws."""
+_ROOM_SECONDS = 40.0
+"""The room is the least of this period, so a job's pause does not count."""
 ALONE_SECONDS_MAX = 240.0
 """How long an uncorroborated witness can sustain a cut."""
 ALONE_REST_RATIO = 0.25
@@ -117,6 +127,20 @@ class _Report:
     received_at: float
 
 
+class _Hold(NamedTuple):
+    """The cut stays at least this deep until a time."""
+
+    cut_parts: int
+    until: float
+
+
+class _Room(NamedTuple):
+    """The largest release step that one reading permits."""
+
+    step_parts: float
+    at_seconds: float
+
+
 class _Excess(NamedTuple):
     """How far one metered value is above its threshold, in the domain's watts."""
 
@@ -134,8 +158,8 @@ class EmergencyThrottle:
 
     A cut has three sources: the sum of the nodes' draws, the rack's own meters, and a peer's
     report. Each becomes an `EmergencyMessage` and passes through `_apply_report`, which deepens the
-    cut, beyond half only if two witnesses request that, and restarts the hold. `advance` releases
-    the cut, and `throttle_watts` gives this node's part of it. Cuts are in parts per million.
+    cut, beyond half only if two witnesses request that, and holds the requested depth. `advance`
+    releases the rest, and `throttle_watts` gives this node's part. Cuts are in parts per million.
     """
 
     def __init__(
@@ -150,6 +174,14 @@ class EmergencyThrottle:
         self._cut_parts = 0
         self.raised_at = -inf
         """When the cut last became deeper."""
+        self.can_lower_limit = True
+        """Whether a deeper cut could lower any live member's limits. The owner keeps it current."""
+        self._holds: deque[_Hold] = deque()
+        """The deepest first, which also ends first."""
+        self._hold_seconds = HOLD_SECONDS_MAX
+        self._rooms: deque[_Room] = deque()
+        self._lost_since: float | None = None
+        """When a meter was lost; None while all work."""
         self._release_at: float | None = None
         self._last_report_at: float | None = None
         """Time of the latest report from any witness."""
@@ -167,11 +199,23 @@ class EmergencyThrottle:
         """Continue a cut from before a restart, with a new hold."""
         self._cut_parts = cut_parts
         self._is_restored = True
-        self._hold(now)
+        self._hold_seconds = self._uniform(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
+        self._hold(cut_parts, now)
         return [self._changed("it was in force before the restart")]
 
-    def _hold(self, now: float) -> None:
-        self._release_at = now + self._uniform(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
+    @property
+    def cut_ratio(self) -> float:
+        """The cut, as a fraction of the dynamic watts."""
+        return self._cut_parts / MILLION
+
+    def _hold(self, cut_parts: int, now: float) -> None:
+        """Keep the cut from being released below this depth."""
+        hold = _Hold(min(cut_parts, self._cut_parts), now + self._hold_seconds)
+        while self._holds and self._holds[-1].cut_parts <= hold.cut_parts:
+            self._holds.pop()
+        self._holds.append(hold)
+        if hold.cut_parts == self._cut_parts:
+            self._release_at = hold.until
 
     def handle_summed_draw(
         self,
@@ -209,12 +253,14 @@ class EmergencyThrottle:
         lag_seconds: float,
         currents: Sequence[MeteredCurrent] = (),
         is_only_member: bool = False,
+        lasting_ratio: float = 0.0,
     ) -> list[Effect]:
         """Deepen or renew the cut according to the rack's meters; None if there are none.
 
         A cap change takes `lag_seconds` to show in a reading. A current counts like a draw that is
         in the same ratio to the budget as the current is to its rating. The only live member of a
         circuit has no second witness, so two readers of the meter are enough for any cut.
+        `lasting_ratio` is the excess that busy nodes would cause, as a part of the dynamic watts.
         """
         excesses = [] if draw is None else [self._draw_excess(draw, budget_total_watts)]
         for current in currents:
@@ -224,12 +270,15 @@ class EmergencyThrottle:
             )
         oldest_seconds = max((excess.age_seconds for excess in excesses), default=-inf)
         self._metered_until = now - oldest_seconds - lag_seconds
+        if draw is None or not draw.is_lost:
+            self._lost_since = None
+        elif self._lost_since is None:
+            self._lost_since = now
         if not excesses:
+            self._rooms.clear()
             return []
 
-        cut_parts = self._cut_parts
-        release_step_watts = (cut_parts - self._released_cut()) / MILLION * budget_watts
-        highest = max(excesses, key=lambda excess: excess.highest_watts)
+        self._record_room(max(excess.watts for excess in excesses), budget_watts, now)
         # Only a reading that shows the last cut may deepen it.
         shown = [
             excess
@@ -238,18 +287,46 @@ class EmergencyThrottle:
         ]
         if shown:
             highest = max(shown, key=lambda excess: excess.watts)
-            deepest = MILLION if highest.is_corroborated else max(cut_parts, CUT_ALONE_PARTS_MAX)
+            deepest = MILLION
+            if not highest.is_corroborated:
+                deepest = max(self._cut_parts, CUT_ALONE_PARTS_MAX)
             cut_parts = min(deepest, self._deeper_cut(highest.watts, budget_watts))
-        elif not cut_parts or highest.highest_watts + release_step_watts <= 0:
-            return []  # there is no cut, or there is room for its next release step
-        elif self._is_restored:
-            self._hold(now)  # the peers may have released this cut long ago, so it is not sent
-            return []
-        # Requesting an unchanged cut restarts its hold.
+        else:
+            highest = max(excesses, key=lambda excess: excess.highest_watts)
+            cut_parts = self._needed_cut(highest, lasting_ratio, budget_watts, now)
+            if not cut_parts:
+                return []
+            # The peers may have released a restored cut long ago, so it is not sent.
+            # COMPAT(0.13): nor is a much lower depth, for which those agents hold their whole cut.
+            if self._is_restored or cut_parts <= self._released_cut():
+                self._hold(cut_parts, now)
+                return []
         is_corroborated = is_only_member and highest.is_corroborated
         return self._request(
             cut_parts, highest.reason, now, is_only_reader=True, is_corroborated=is_corroborated
         )
+
+    def _record_room(self, excess_watts: float, budget_watts: int, now: float) -> None:
+        step_parts = -_ROOM_RATIO * excess_watts / max(1, budget_watts) * MILLION
+        self._rooms.append(_Room(step_parts, now))
+        while now - self._rooms[0].at_seconds > _ROOM_SECONDS:
+            self._rooms.popleft()
+
+    def _needed_cut(
+        self, highest: _Excess, lasting_ratio: float, budget_watts: int, now: float
+    ) -> int:
+        """Return the part of the present cut that the meters still justify."""
+        cut_parts = self._cut_parts
+        if self._rooms[-1].step_parts < _STEP_RATIO_MIN * cut_parts:
+            return cut_parts
+        if self._lost_since is not None and not self._is_release_paused(now):
+            step_watts = (cut_parts - self._released_cut()) / MILLION * budget_watts
+            if highest.highest_watts + step_watts > 0:
+                return cut_parts
+        return min(cut_parts, max(0, ceil(EXCESS_FACTOR * lasting_ratio * MILLION)))
+
+    def _is_release_paused(self, now: float) -> bool:
+        return self._lost_since is not None and now - self._lost_since < LOST_SECONDS_MAX
 
     def _draw_excess(self, draw: MeteredDraw, budget_total_watts: int) -> _Excess:
         threshold_watts = MEASURED_RATIO_MAX * budget_total_watts
@@ -267,13 +344,15 @@ class EmergencyThrottle:
         return _Excess(watts, highest_watts, age_seconds, draw.is_corroborated, reason)
 
     def _deeper_cut(self, excess_watts: float, budget_watts: int) -> int:
+        if self._cut_parts and not self.can_lower_limit:
+            return self._cut_parts  # a deeper cut would only take longer to release
         if budget_watts <= 0:
             return MILLION
         added_parts = ceil(EXCESS_FACTOR * excess_watts / budget_watts * MILLION)
         return min(MILLION, self._cut_parts + added_parts)
 
     def _released_cut(self) -> int:
-        """Return the cut after the next release step."""
+        """Return the cut after a whole release step."""
         return 0 if self._cut_parts < CUT_PARTS_MIN else int(self._cut_parts * RELEASE_FACTOR)
 
     def _request(
@@ -306,14 +385,25 @@ class EmergencyThrottle:
         """Release one step of the cut if due."""
         if self._release_at is None or now < self._release_at:
             return []
-        if self._released_at > self._metered_until:  # the last step does not show yet
+        is_unseen = self._released_at > self._metered_until  # the last step does not show yet
+        if is_unseen or self._is_release_paused(now):
             self._release_at = now + REPEAT_SECONDS
             return []
-        self._cut_parts = self._released_cut()
+        while self._holds and self._holds[0].until <= now:
+            self._holds.popleft()
+        held_parts = self._holds[0].cut_parts if self._holds else 0
+        room_parts = min((room.step_parts for room in self._rooms), default=inf)
+        cut_parts = ceil(max(self._released_cut(), held_parts, self._cut_parts - room_parts))
+        if self._cut_parts - cut_parts < _STEP_RATIO_MIN * self._cut_parts:
+            self._release_at = now + RELEASE_SECONDS_MIN
+            return []
+        self._cut_parts = cut_parts
         self._released_at = now
         self._release_at = None
         if self._cut_parts:
             self._release_at = now + self._uniform(RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX)
+        if self._cut_parts and self._cut_parts == held_parts:
+            return [self._changed("the remaining overload needs no deeper throttle")]
         return [self._changed("no further overload was measured")]
 
     def release(self, reason: str) -> list[Effect]:
@@ -322,6 +412,7 @@ class EmergencyThrottle:
             return []
         self._cut_parts = 0
         self._release_at = None
+        self._holds.clear()
         self._reports = {
             witness: replace(report, cut_parts=0) for witness, report in self._reports.items()
         }
@@ -371,14 +462,16 @@ class EmergencyThrottle:
         )
         if not is_honoured:
             return alerts
-        self._hold(now)
         if cut_parts >= self._cut_parts:
             self._is_restored = False
         corroborated_parts = cut_parts if is_corroborated else self._corroborated_cut(now)
         if corroborated_parts <= self._cut_parts:
+            self._hold(cut_parts, now)
             return []
         self._cut_parts = corroborated_parts
         self.raised_at = now
+        self._hold_seconds = self._uniform(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
+        self._hold(corroborated_parts, now)
         return [self._changed(reason, None if message.witness == self._own_id else message.witness)]
 
     def _should_honour(

@@ -6,11 +6,12 @@ A *slot* is a node's place in the budget. A *static load* is equipment that the 
 such as a switch. It counts with fixed watts. A meter's *readers* are the nodes that poll it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 from dataclasses import field
 from enum import StrEnum
 from typing import Protocol
 
+from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 
 METERED_ACCURACY_RATIO = 0.03
@@ -74,6 +75,14 @@ class MeterReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class NodesDraw:
+    """The sum of the draws that a domain's nodes report, in the domain's watts."""
+
+    watts: float
+    reporters: Set[NodeId]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class MeteredDraw:
     """The result of a rack's independent meters."""
 
@@ -88,6 +97,8 @@ class MeteredDraw:
     """How much older than its poll a value may be, because a meter refreshes slowly."""
     assumed_watts: float | None = None
     """While a meter is lost: the nodes' draw plus the highest other load that was measured."""
+    nodes: NodesDraw | None = None
+    """The part of the draw that the nodes explain; None if no node reports a draw."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -442,6 +442,7 @@ class Node:
         async with trio.open_nursery() as nursery:
             if stop is Stop.MACHINE:
                 nursery.start_soon(self.work.shut_down)
+            nursery.start_soon(self.power.end_burst)
             await self.power.return_shares(stop)
         # A shutdown may have been requested during any wait. Its task then stops the agent.
         if self._requested_stop is stop:

@@ -512,6 +512,14 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="a wait does not search for a job whose node is silent",
         inject=_returning("esnode.sdk.jobs.waiting:JobWatch._switch_to_later_owner", False),
     ),
+    "account-forgets-debt": Mutant(
+        summary="the minute's account lets a burst last, whatever the pool has used",
+        inject=_returning("cluster.power.minute_account:MinuteAccount._extra_ratios", [1.0]),
+    ),
+    "stop-keeps-burst": Mutant(
+        summary="an agent that stops cleanly leaves the cap of a burst",
+        inject=_returning("cluster.power.regulation:Regulation.prepare_stop", None),
+    ),
     "reserve-decays-without-evidence": Mutant(
         summary="the learned reserve falls towards the least that the meter proves",
         inject=_returning("esnode.power.plan.reserve_learner:_most_watts", 0.0),

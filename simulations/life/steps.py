@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from zlib import crc32
 
 from simulations.life import (  # noqa: F401  # each registers its operations
+    burst_operations,
     cabling_operations,
     defect_operations,
     feed_operations,
@@ -35,6 +36,7 @@ Step = tuple[str, ...]
 
 _FEATURE_RATIO = 0.35
 _RARE_FEATURES = {
+    "bursts": 0.1,
     "cabling": 0.3,
     "feeds": 0.2,
     "gpu-drains": 0.2,

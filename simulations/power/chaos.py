@@ -23,6 +23,9 @@ REPLACED_RATIO = 0.6
 _IDLE_SECONDS = 15.0
 _SATURATED_SECONDS = 65.0
 _REPLACEMENT_SECONDS = 40.0
+_SAVING_SECONDS = 40.0
+_BURST_SECONDS = (4.0, 12.0)
+_UPGRADE_SECONDS = (3.0, 40.0)
 
 
 @dataclass(slots=True)
@@ -62,6 +65,26 @@ class PowerChaos:
         if site.minutes is not None:
             self._saturate()
             self._saturate_after_replacements()
+            self._burst(restarts=False)
+            self._burst(restarts=True)
+
+    def _burst(self, *, restarts: bool) -> None:
+        """Load a healthy rack after an idle minute, so that its pool bursts and must repay that.
+
+        With `restarts`, all agents stop cleanly during the burst, and lose their accounts.
+        """
+        site = self.site
+        for machine in site.machines:
+            machine.has_meter = True
+            machine.uncapped_watts = 0
+        self._load(0.0)
+        site.run_for(_SAVING_SECONDS)
+        self._load(1.0)
+        if restarts:
+            site.run_for(site.chance.uniform(*_BURST_SECONDS))
+            for node in site.living:
+                site.upgrade(node, site.chance.uniform(*_UPGRADE_SECONDS))
+        site.run_for(_SATURATED_SECONDS)
 
     def _saturate_after_replacements(self) -> None:
         """Repeat with a whole rack: peers reserve watts for a dead node that it does not draw."""

@@ -30,6 +30,10 @@ class MinuteChecker:
         self._samples: deque[tuple[int, int]] = deque(maxlen=_SAMPLES)
         self.highest_ratio = 0.0
         """The highest mean draw of a minute, divided by what was allowed."""
+        self.pooled_seconds = 0.0
+        """For how long a node drew more than its allowance, with the pool's permission."""
+        self.burst_seconds = 0.0
+        """For how long a whole pool did."""
         world.after(_STEP_SECONDS, self._sample)
 
     def _sample(self) -> None:
@@ -39,6 +43,11 @@ class MinuteChecker:
         controlled = {
             id(node.machine): node for node in nodes if node.is_up and not node.machine.is_stuck
         }
+        regulations = [node.power.regulation for node in nodes if node.power is not None]
+        if any(each.pooled_excess_watts for each in regulations):
+            self.pooled_seconds += _STEP_SECONDS
+        if any(domain.minute.is_bursting for each in regulations for domain in each.domains):
+            self.burst_seconds += _STEP_SECONDS
         draw = lowest = sum(
             watts for slot, watts in operator.added_watts.items() if slot not in operator.slots
         )

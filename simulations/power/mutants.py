@@ -1,7 +1,8 @@
 """Subclasses that each break one ledger rule. The checker must detect every one."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from itertools import islice
 from math import inf
 
 from cluster.base.ids import NodeId
@@ -11,6 +12,7 @@ from cluster.power.ledger.account import AppendEntry, Effect, SendLedgerMessage
 from cluster.power.ledger.ledger import Ledger
 from cluster.power.ledger.messages import Grant
 from cluster.power.ledger.state import Credited, Debited, LedgerEntry, LedgerSnapshot, LedgerState
+from cluster.power.minute_account import Minute, MinuteAccount, Step
 from cluster.power.rack_power import RackPower
 from cluster.power.units import PowerDomainId
 from simulations.power.baselines import FormulaPower, LeasePower
@@ -140,6 +142,31 @@ class _MeterlessPower(RackPower):
         return super().handle_node_draw(draw_watts or 0.0, now, reserve_watts=reserve_watts)
 
 
+class _ForgetfulAccount(MinuteAccount):
+    """Sees only the minute that begins now, in which nothing is owed yet."""
+
+    def _minutes(self, now: float) -> Iterator[Minute]:
+        return islice(super()._minutes(now), 1)
+
+    def _since(self, start_seconds: float) -> list[Step]:
+        return super()._since(inf)
+
+
+class _DebtlessPower(RackPower):
+    """Never ends or repays a burst, because its accounts forget what the pool has used."""
+
+    def _begin(self, domain_id: PowerDomainId, now: float) -> None:
+        super()._begin(domain_id, now)
+        self._domains[domain_id].minute = _ForgetfulAccount()
+
+
+class _AbruptPower(RackPower):
+    """Leaves the cap of a burst in force when its agent stops."""
+
+    def prepare_stop(self, now: float) -> list[PowerEffect]:
+        return []
+
+
 @dataclass(slots=True)
 class _Late:
     """Transfer sequence numbers that a node has not yet persisted."""
@@ -252,6 +279,16 @@ MUTANTS: Mapping[str, Mutant] = {
             name="lost-meter-reads-zero",
             summary="under a peak, a node without a meter keeps raising its cap",
             make=partial(Site, make=_MeterlessPower, peak_ratio=PEAK_RATIO),
+        ),
+        Mutant(
+            name="account-forgets-debt",
+            summary="under a peak, the minute's account forgets what a burst has used",
+            make=partial(Site, make=_DebtlessPower, peak_ratio=PEAK_RATIO),
+        ),
+        Mutant(
+            name="stop-keeps-burst",
+            summary="under a peak, an agent that stops cleanly leaves the cap of a burst",
+            make=partial(Site, make=_AbruptPower, peak_ratio=PEAK_RATIO),
         ),
         Mutant(
             name="run-outside-the-row",

@@ -126,7 +126,11 @@ def run_peak(run: Run) -> Played:
     site, figures = run_chaos(replace(run, make=partial(run.make, peak_ratio=PEAK_RATIO)))
     assert site.minutes is not None
     del figures["not_in_force_ratio"], figures["unserved_ratio"]  # these assume strict shares
-    return site, figures | {"highest_minute_ratio": round(site.minutes.highest_ratio, 4)}
+    return site, figures | {
+        "highest_minute_ratio": round(site.minutes.highest_ratio, 4),
+        "pooled_seconds": site.minutes.pooled_seconds,
+        "burst_seconds": site.minutes.burst_seconds,
+    }
 
 
 def run_two_operators(run: Run) -> Played:

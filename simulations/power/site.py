@@ -16,7 +16,7 @@ from simulations.power.gpu_machine import GpuMachine
 from simulations.power.gpu_node import GpuNode
 from simulations.power.machine import MAXIMUM_WATTS, Machine
 from simulations.power.minute_checker import MinuteChecker
-from simulations.power.node import Datagram, PowerNode
+from simulations.power.node import STOP_SECONDS, Datagram, PowerNode
 from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator
 from simulations.world import World
 
@@ -266,6 +266,12 @@ class Site:
         node.stop()
         wait = self.chance.uniform(2, 30) if down_seconds is None else down_seconds
         self.world.after(wait, self._restart, node)
+
+    def upgrade(self, node: PowerNode, down_seconds: float) -> None:
+        """Stop the agent cleanly and schedule its restart; the machine keeps running."""
+        self.counts["clean stops"] += 1
+        node.stop_cleanly()
+        self.world.after(STOP_SECONDS + down_seconds, self._restart, node)
 
     def _crash_between_steps(self, node: PowerNode) -> None:
         if self.world.now < self.until_seconds:

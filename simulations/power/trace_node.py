@@ -210,8 +210,8 @@ class TraceNode(CappingNode):
         """Set the node's reserve, as a calibration would."""
         self._rest_watts = rest_watts
 
-    def _stop_cleanly(self) -> None:
-        """Stop as for an upgrade, which leaves the meter's readings to the next agent."""
+    def _exit(self) -> None:
+        """Leave the meter's readings to the next agent."""
         assert self._link.estimator is not None
         self._meter_history = history_of(self._link.estimator.tracker.meter, _BOOT_ID)
         self._is_same_boot = True

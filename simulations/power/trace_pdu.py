@@ -113,7 +113,7 @@ class TracePdu:
         config = next((config for config in configs if is_rack_domain(config.domain_id)), None)
         total = tracker.update(nodes, config, now, own.name)
         if own.power is not None and total is not None:
-            own.carry_out(own.power.handle_metered_draw(total.draw(), own.now))
+            own.carry_out(own.power.handle_metered_draw(total.draw(tracker.nodes), own.now))
         return sample_rack(total, nodes, own_id, configs, own.racks)
 
     def _deliver(self, sender: NodeId, state: NodeState) -> None:

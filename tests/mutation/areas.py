@@ -26,6 +26,7 @@ AREAS = {
     "actuator": Area(modules=("cluster.power.actuator", "esnode.power.enforce.cap_writer")),
     "rack-power": Area(
         modules=(
+            "cluster.power.lasting_load",
             "cluster.power.minute_account",
             "cluster.power.regulation",
             "cluster.power.rack_power",

@@ -7,6 +7,7 @@ currents, which the agents read through late, noisy and coarse sensors.
 
 import re
 import sys
+from statistics import fmean
 
 import trio
 
@@ -203,6 +204,30 @@ def one_bank(folder):
     racks.until(lambda: not racks.throttled(), seconds=240)
 
 
+def next_job(folder):
+    """A load that the site file omits stays on a bank, while the bank's node idles between jobs.
+
+    The next job must not overload that bank. The throttle ends when the load is unplugged.
+    """
+    racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS)
+    right = racks.site
+    racks.load(1.0, "n1", "n2")
+    racks.wait(10)
+    racks.plug_in(500, bank=1)
+    racks.wait(90)
+    racks.load(0.0, "n1")
+    racks.wait(270)
+    assert racks.throttled() == {"n1"}
+    racks.load(1.0, "n1")
+    amperes = [racks.highest_amperes("bank1", 1) for _ in range(90)]
+    assert max(amperes) < 7
+    assert max(fmean(amperes[start : start + 60]) for start in range(30)) <= CONTINUOUS_AMPERES
+    assert fmean(amperes[-30:]) > 0.95 * CONTINUOUS_AMPERES
+
+    racks.site = right
+    racks.until(lambda: not racks.throttled(), seconds=240)
+
+
 def delta_line(folder):
     """On a delta-wired PDU, an overloaded line throttles the nodes on the two phases that use it,
     but not the node on the third.
@@ -267,7 +292,7 @@ def smaller_pdu(folder):
     racks.until(racks.is_healthy)
 
 
-SCENARIOS = (wrong_bank, one_bank, delta_line, stuck_meter, smaller_pdu)
+SCENARIOS = (wrong_bank, one_bank, next_job, delta_line, stuck_meter, smaller_pdu)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand_score
 from tests.benchmarks import second_feed
 from tests.support.builders.demand_traces import budget_for, trace_of
+from tests.support.harness.slow_cases import slow_cases
 
 RISE_SECONDS = 30
 FAULT_SECONDS = RISE_SECONDS + 9
@@ -77,7 +78,7 @@ def upgrade_all(rack, node):
     still draw less to make up for it.
     """
     for turn, each in enumerate(rack.nodes.values()):
-        rack.world.after(4 * turn, restart, rack, each, TraceNode._stop_cleanly)
+        rack.world.after(4 * turn, restart, rack, each, TraceNode.stop_cleanly)
 
 
 def isolate(rack, node):
@@ -144,7 +145,7 @@ def test_limit_on_the_mean_allows_no_longer_excess():
     rack = BurstRack(rising, seconds=60)
     rack.add_limit(rack.budget_watts - 1, is_mean=True)
 
-    assert max(rack.checked_limits()[FAULT_SECONDS]) <= rack.tuned_watts
+    assert fmean(rack.checked_limits()[FAULT_SECONDS]) <= rack.tuned_watts
 
 
 def test_second_feed_with_brief_overload_allows_no_longer_excess():
@@ -173,6 +174,41 @@ def test_fault_during_the_excess_keeps_every_minute(fault, nodes, options):
     rack.at(FAULT_SECONDS, lambda: fault(rack, next(iter(rack.nodes.values()))))
 
     rack.checked_limits()
+
+
+@pytest.mark.parametrize(
+    "times", [(11, 4), *slow_cases([(-1, 15), (4, 4), (14, 15), (18, 4), (12, 40)])], ids=str
+)
+def test_clean_stop_of_all_agents_at_once_keeps_every_minute(times):
+    after_seconds, down_seconds = times
+    rack = BurstRack(rising)
+    for node in rack.nodes.values():
+        rack.at(RISE_SECONDS + after_seconds, node.stop_cleanly)
+        rack.at(RISE_SECONDS + after_seconds + down_seconds, node.start)
+
+    rack.checked_limits()
+
+
+def test_node_without_a_meter_slows_no_other():
+    rack = BurstRack(lambda at, gpu: 700, 3, seconds=200)
+    lose_readings(rack, next(iter(rack.nodes.values())))
+
+    limits = rack.checked_limits()[130:]
+
+    assert min(row[-1] for row in limits) > 0.96 * rack.tuned_watts
+
+
+def test_steady_load_writes_few_limits():
+    rack = BurstRack(lambda at, gpu: 700, seconds=200)
+    counts = []
+    for at in (100, 199):
+        rack.at(
+            at, lambda: counts.append(sum(one.gpus.writes_total for one in rack.nodes.values()))
+        )
+
+    rack.checked_limits()
+
+    assert (counts[1] - counts[0]) / len(rack._trace.columns) < 10
 
 
 @pytest.mark.slow

@@ -63,7 +63,7 @@ def test_first_budget_takes_busy_gpus_no_lower_than_their_first_caps():
 def test_restart_keeps_the_cap_that_feedback_has_found(meter):
     rack, trace, budget = busy_rack(160, meter=meter)
     for node in rack.nodes.values():
-        rack.at(100, node._stop_cleanly)
+        rack.at(100, node.stop_cleanly)
         rack.at(104, node.start)
 
     limits = rack.play()

@@ -50,6 +50,8 @@ FAULTS = {
         f"{BUDGET}; boot-without-gpu n1 accept",
         "missing-gpu",
     ),
+    "account-forgets-debt": (THREE_NODES, "burst n1 0.4 none", "bound"),
+    "stop-keeps-burst": (THREE_NODES, "burst n1 0.4 stop-all", "bound"),
     "clock-step-ends-limit": (TWO_NODES, f"{BUDGET}; wait 30; wrong-clock n1 7200", "bound"),
     "supplies-never-fail": (TWO_RACKS, f"{BUSY}; cable n1 even 2 none bank strict", "true-exit"),
     "phases-not-rotated": (
@@ -367,6 +369,14 @@ def test_freed_gpu_goes_to_the_job_of_a_drained_node(fault):
     text = transcript(THREE_NODES, f"wait 3; drain-crowded n1 {fault}")
 
     assert "every start was compared" in text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", OPERATIONS["burst"].choices["fault"])
+def test_pool_bursts_and_keeps_every_minute(fault):
+    assert "the pool burst, and kept every minute" in transcript(
+        THREE_NODES, f"burst n1 0.4 {fault}"
+    )
 
 
 @pytest.mark.slow

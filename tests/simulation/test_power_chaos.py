@@ -58,6 +58,8 @@ def test_continuous_budget_holds_through_crashes_and_lost_meters(seed):
     assert outcome.violations == ()
     assert outcome.figures["meter_faults_total"] > 0
     assert outcome.figures["highest_minute_ratio"] > 0.8
+    assert outcome.figures["pooled_seconds"] > 30
+    assert outcome.figures["burst_seconds"] > 5
 
 
 @pytest.mark.slow

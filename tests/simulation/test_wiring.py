@@ -37,7 +37,7 @@ def test_cords_keep_the_currents_within_every_breaker(scenario):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "scenario", ["delta_line", *slow_cases(["wrong_bank", "one_bank", "stuck_meter"])]
+    "scenario", ["delta_line", "next_job", *slow_cases(["wrong_bank", "one_bank", "stuck_meter"])]
 )
 def test_measured_currents_throttle_the_nodes_on_their_circuit(scenario):
     done = run_life("tests.simulation.currents_life", scenario)

@@ -18,6 +18,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.power.continuous_budget import OverloadWindow
 from cluster.power.ledger.domain_config import DomainConfig
+from cluster.power.meter import NodesDraw
 from cluster.power.metered_current import MeteredCurrent
 from cluster.power.units import EMERGENCY_RATIO, PowerDomainId
 from esnode.power.currents.gauges import CurrentRating, Gauge, MeteredPdu, stated_circuits
@@ -203,6 +204,7 @@ class OverloadMonitor:
             if overload is not None and is_assumed:
                 amperes = overload.assumed_amperes(configs, draws)
             windows[key] = self._windows.get(key) or _CurrentWindow()
+            continuous_ratio = amperes / gauge.rating.continuous_amperes
             amperes, rated_amperes = windows[key].compare(amperes, gauge.rating, now)
             ratio = amperes / rated_amperes
             is_over = ratio > EMERGENCY_RATIO
@@ -224,13 +226,15 @@ class OverloadMonitor:
                 reason=f"{gauge.label} {verb} {amperes:.1f} A of {rated_amperes:g} A",
                 age_seconds=0.0 if is_assumed else (pdu.age_seconds or 0.0) + pdu.repeated_seconds,
                 is_corroborated=pdu.is_corroborated and not is_assumed,
+                name=" ".join(key),
+                continuous_ratio=continuous_ratio,
             )
-            domain_ids = {config.domain_id for config in configs}
+            nodes = {config.domain_id: _nodes_draw(config, draws) for config in configs}
             if overload.is_escalated or not configs:
-                domain_ids.add(rack_id)
-            for domain_id in domain_ids:
-                currents[domain_id].append(current)
-            alarms.append(_alarm(gauge, is_assumed=is_assumed, is_rack=rack_id in domain_ids))
+                nodes[rack_id] = NodesDraw(watts=sum(draws.values()), reporters=draws.keys())
+            for domain_id, draw in nodes.items():
+                currents[domain_id].append(replace(current, nodes=draw))
+            alarms.append(_alarm(gauge, is_assumed=is_assumed, is_rack=rack_id in nodes))
         self.currents = currents
         self.alarms = tuple(alarms)
         self._windows = windows
@@ -251,6 +255,13 @@ def _covering(signed: SignedWiring, gauge: Gauge) -> list[DomainConfig]:
     configs = [signed.configs.get(circuit) for circuit in gauge.circuits]
     usable = [config for config in configs if config is not None and not config.is_removed]
     return usable if len(usable) == len(configs) else []
+
+
+def _nodes_draw(config: DomainConfig, draws: Mapping[NodeId, float]) -> NodesDraw:
+    """Return the part of the nodes' draws that a circuit's domain carries."""
+    reporters = draws.keys() & config.holders
+    watts = sum(draws[node_id] * config.portions.of(node_id).ratio for node_id in reporters)
+    return NodesDraw(watts=watts, reporters=reporters)
 
 
 def _alarm(gauge: Gauge, *, is_assumed: bool, is_rack: bool) -> str:

@@ -288,9 +288,10 @@ class _Budget:
             for step, watts in zip(records[0], totals, strict=True)
         )
         repayable_ratio = _repayable_ratio(nodes, self._shared_watts, self._metered_watts)
+        highest_ratio = (limits_watts - self._regulated_pool) / budget_gpu_watts
         return {
-            position: min(limits_watts, self._regulated_pool + ratio * budget_gpu_watts)
-            for position, ratio in enumerate(allowed_excess(asked, repayable_ratio))
+            position: self._regulated_pool + ratio * budget_gpu_watts
+            for position, ratio in enumerate(allowed_excess(asked, repayable_ratio, highest_ratio))
         }
 
     def _free_draw(self, steps: Sequence[DemandStep], limits_watts: float) -> float:

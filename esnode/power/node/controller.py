@@ -81,6 +81,8 @@ DISCOVER_SECONDS = 60.0
 DISCOVER_SOON_SECONDS = 5.0
 """Used while a device is missing or unresponsive, or none supports limits."""
 
+_END_BURST_SECONDS_MAX = 2.0
+"""A slow driver must not delay an agent's stop for longer."""
 _RETURN_POLL_SECONDS = 0.05
 _UNCONFIRMED = "the node has not confirmed its cap yet"
 GPUS_RELEASED = (
@@ -256,6 +258,16 @@ class PowerController:
         self.deps.record(is_connected=False)
         self._governor_scope.cancel()
         self._host_changed.set()
+
+    async def end_burst(self) -> None:
+        """Leave a cap that keeps the budget's minute without this agent. The wait is bounded."""
+        governor = self.governor
+        if governor is None:
+            return
+        governor.prepare_stop()
+        with trio.move_on_after(_END_BURST_SECONDS_MAX):
+            while self.governor is governor and governor.power.is_cap_falling(self.deps.clock()):  # noqa: ASYNC110
+                await trio.sleep(_RETURN_POLL_SECONDS)
 
     async def return_shares(self, stop: Stop) -> None:
         """Give the peers what they would lack after a stop. The wait is bounded."""

@@ -107,6 +107,8 @@ class PowerDependencies:
     """Expiry time by message."""
     cuts_ppm: dict[str, int] = field(default_factory=dict)
     """The emergency cut of each domain, for the next governor."""
+    overload_gaps_watts: dict[str, float] = field(default_factory=dict)
+    """What the next governor needs to release those cuts; see `LastingLoad`."""
     meter_settings: frozenset[str] = frozenset()
     """Identifies each configured source of the node's own draw."""
     supply_faults: SupplyFaults | None = None

@@ -225,7 +225,7 @@ class PowerGovernor:
         for domain_id, cut_ppm in list(cuts_ppm.items()):
             if not cut_ppm or domain_id not in self.power.domain_ids:
                 del cuts_ppm[domain_id]
-        self.power.restore_cuts(cuts_ppm, now)
+        self.power.restore_cuts(cuts_ppm, self._deps.overload_gaps_watts, now)
 
     async def _persist_confirmations(self) -> None:
         deps = self._deps
@@ -264,6 +264,10 @@ class PowerGovernor:
         """Return the most that the node can draw under its present limits; None if unknown."""
         in_force_watts = self.actuator.view(now).in_force_watts
         return None if in_force_watts is None else float(self.floor_watts + in_force_watts)
+
+    def prepare_stop(self) -> None:
+        """Lower the cap to one that may stay while the agent is down."""
+        self._execute_all(self.power.prepare_stop(self._deps.clock()))
 
     def announce_departure(self) -> None:
         """Report the lower demand and start to return shares, without waiting for a tick."""
@@ -495,20 +499,21 @@ class PowerGovernor:
                 self._execute_all(self.power.handle_reports([(domain_id, row)], now))
         self._apply_temporary_limits()
 
-        rack_draw = deps.meters.rack.draw() if deps.meters.rack else None
+        draws = deps.meters.metered_draws()
+        rack_draw = draws.get(self._domain_id)
         for domain_id in deps.rack_state.domain_configs:
             self._report_domain_draw(domain_id, rack_draw, now)
         currents = deps.meters.overloads.currents
         rack_currents = currents.get(self._domain_id, ())
         self._execute_all(self.power.handle_metered_draw(rack_draw, now, currents=rack_currents))
         for domain_id in itertools.filterfalse(is_rack_domain, deps.rack_state.domain_configs):
-            meter = deps.meters.domains.get(domain_id)
-            draw = None if meter is None else meter.draw()
+            draw = draws.get(domain_id)
             self._execute_all(
                 self.power.handle_metered_draw(
                     draw, now, domain_id=domain_id, currents=currents.get(domain_id, ())
                 )
             )
+        deps.overload_gaps_watts = self.power.overload_gaps_watts
         if not all(map(is_rack_domain, deps.rack_state.domain_configs)):
             self._execute_all(self.power.report_rack(deps.rack_state.loads(now), rack_draw, now))
 

@@ -16,7 +16,8 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.power.domain_ids import rack_domain_id
 from cluster.power.ledger.domain_config import DomainConfig
-from cluster.power.meter import MeterReport, MeterState
+from cluster.power.meter import MeteredDraw, MeterReport, MeterState
+from cluster.power.units import PowerDomainId
 from cluster.status.conditions import Condition, ConditionKind
 from cluster.status.model import NodeState
 from esnode.model.feedback import RACK_METER
@@ -46,7 +47,6 @@ from esnode.telemetry.metrics.model import MeterStats
 
 if TYPE_CHECKING:
     from cluster.node.host import ClusterHost
-    from cluster.power.units import PowerDomainId
     from esnode.model.readings.meters import MeterStatus, Pue
     from esnode.power.measure.external_meters.poller import MeterPoller
 
@@ -295,6 +295,15 @@ class MeterService:
             if total := domain_total(tracker, config, reports, now):
                 totals[config.domain_id] = total
         self.domains = totals
+
+    def metered_draws(self) -> dict[str, MeteredDraw]:
+        """Return the input of emergency throttling, for each domain that has meters."""
+        totals = {rack_domain_id(self._rack_name): self.rack, **self.domains}
+        return {
+            key: total.draw(tracker.nodes)
+            for key, tracker in self._trackers().items()
+            if (total := totals.get(PowerDomainId(key)))
+        }
 
     @property
     def frozen_domains(self) -> set[str]:

@@ -21,6 +21,7 @@ from cluster.power.meter import (
     MeterReport,
     MeterState,
     NodeDraw,
+    NodesDraw,
     sum_of_nodes,
 )
 from cluster.power.rebalancing import ROW_ALIVE_SECONDS
@@ -103,7 +104,7 @@ class RackTotal:
     assumed_watts: float | None = None
     """See `MeteredDraw.assumed_watts`."""
 
-    def draw(self) -> MeteredDraw:
+    def draw(self, nodes: NodesDraw | None = None) -> MeteredDraw:
         """Return the input of emergency throttling."""
         working = [meter for meter in self.meters if meter.state is MeterState.OK]
         return MeteredDraw(
@@ -113,6 +114,7 @@ class RackTotal:
             is_corroborated=bool(working) and all(len(meter.readers) > 1 for meter in working),
             repeated_seconds=self.repeated_seconds,
             assumed_watts=self.assumed_watts,
+            nodes=nodes,
         )
 
 
@@ -200,6 +202,8 @@ class RackTotalTracker:
         self._believable_watts = 0.0
         """The latest sum of one period that was not below the nodes' sum."""
         self.other_load = OtherLoad()
+        self.nodes: NodesDraw | None = None
+        """The nodes' sum at the last total."""
 
     def update(
         self,
@@ -238,6 +242,9 @@ class RackTotalTracker:
             # A node that starts or stops reporting changes the sum, but not the rack's draw.
             self._baseline = _Baseline(self._baseline.total_watts, nodes_sum)
         self._reporters = reporters
+        self.nodes = None
+        if nodes_sum.watts is not None:
+            self.nodes = NodesDraw(watts=nodes_sum.watts, reporters=reporters)
 
         # A slot without a report is a silent node, or a static load that counts at its floor.
         slots = config.slots if config else ()

@@ -41,6 +41,8 @@ class Restrictions(msgspec.Struct, kw_only=True):
 
     cuts_ppm: dict[str, Annotated[int, msgspec.Meta(ge=0, le=MILLION)]] = {}
     """By the domain's ID."""
+    overload_gaps_watts: dict[str, Annotated[float, msgspec.Meta(ge=0)]] = {}
+    """For each cut: how far the nodes were below what they were allowed to draw."""
     clock: ClockMemory | None = None
     meters: MeterMemory = msgspec.field(default_factory=MeterMemory)
     node: NodeFindings | None = None
@@ -64,6 +66,7 @@ async def keep_restrictions(
             f"{file.error}"
         )
     deps.cuts_ppm.update(stored.cuts_ppm)
+    deps.overload_gaps_watts = stored.overload_gaps_watts
     deps.meters.restore(stored.meters)
     tracker = deps.demand_estimator.tracker
     tracker.meter.inherit(stored.node_meter_values)
@@ -89,6 +92,7 @@ async def keep_restrictions(
         elif deps.facts.budget is Budget.GOVERNED and deps.rack_state.domain_configs:
             present = Restrictions(
                 cuts_ppm={key: ppm for key, ppm in deps.cuts_ppm.items() if ppm},
+                overload_gaps_watts=deps.overload_gaps_watts,
                 clock=deps.rack_state.limit_clock.memory(boot_id),
                 meters=deps.meters.memory(),
             )
@@ -128,6 +132,7 @@ def _outline(present: Restrictions, deps: PowerDependencies) -> object:
     """Return the part whose change is written at once. A meter's failure is among the alarms."""
     return (
         present.cuts_ppm,
+        tuple(present.overload_gaps_watts),
         present.clock and present.clock.running,
         tuple(present.meters.loads),
         present.node and (present.node.meter_settings, present.node.supplies),

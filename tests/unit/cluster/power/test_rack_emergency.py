@@ -234,12 +234,26 @@ def test_repeated_overdraw_extends_the_hold() -> None:
     emergency = new()
     emergency.receive(message(100_000), NOW)
 
-    emergency.receive(message(50_000, stamp=2), NOW + 50)
+    emergency.receive(message(100_000, stamp=2), NOW + 50)
 
     due = emergency.deadline()
     assert due is not None
     assert due >= NOW + 50 + HOLD_SECONDS_MIN
     assert cut(emergency, NOW + 50) == 100_000
+
+
+def test_report_renews_only_the_depth_that_it_asks_for() -> None:
+    emergency = new()
+    emergency.receive(message(100_000), NOW)
+
+    cuts = []
+    for second in range(1, 200):
+        emergency.receive(message(50_000, stamp=1 + second), NOW + second)
+        emergency.advance(NOW + second)
+        cuts.append(cut(emergency))
+
+    assert set(cuts[: int(HOLD_SECONDS_MIN) - 1]) == {100_000}
+    assert min(cuts) == cuts[110] == 50_000
 
 
 def demand_cuts(

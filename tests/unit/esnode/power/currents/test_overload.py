@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.power.ledger.portions import NO_PORTIONS
 from esnode.power.currents.gauges import CurrentRating, Gauge, MeteredPdu
 from esnode.power.currents.overload import OverloadMonitor
 from esnode.power.wiring.model import Circuit, CircuitKind
@@ -19,7 +20,9 @@ class Bank:
     """A PDU bank of 20 A. The stated wiring has the node n1 on it, but not n2."""
 
     def __init__(self, circuits=(CIRCUIT,), rating=RATING, is_removed=False):
-        config = SimpleNamespace(domain_id=BANK, holders=["n1"], is_removed=is_removed)
+        config = SimpleNamespace(
+            domain_id=BANK, holders=["n1"], portions=NO_PORTIONS, is_removed=is_removed
+        )
         self.signed = SignedWiring(configs={CIRCUIT: config})
         self.monitor = OverloadMonitor()
         self.circuits, self.rating, self.now = circuits, rating, 1000
