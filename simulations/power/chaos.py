@@ -25,7 +25,8 @@ _SATURATED_SECONDS = 65.0
 _REPLACEMENT_SECONDS = 40.0
 _SAVING_SECONDS = 40.0
 _BURST_SECONDS = (4.0, 12.0)
-_UPGRADE_SECONDS = (3.0, 40.0)
+_UPGRADE_SECONDS = (4.0, 50.0)
+"""Seeds take turns to restart the agents quickly and slowly."""
 
 
 @dataclass(slots=True)
@@ -82,8 +83,9 @@ class PowerChaos:
         self._load(1.0)
         if restarts:
             site.run_for(site.chance.uniform(*_BURST_SECONDS))
+            down_seconds = _UPGRADE_SECONDS[site.world.seed % 2]
             for node in site.living:
-                site.upgrade(node, site.chance.uniform(*_UPGRADE_SECONDS))
+                site.upgrade(node, down_seconds)
         site.run_for(_SATURATED_SECONDS)
 
     def _saturate_after_replacements(self) -> None:

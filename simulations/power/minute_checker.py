@@ -17,7 +17,7 @@ class MinuteChecker:
     """Accuses the rack if a minute's mean draw exceeds the budget although it could have been held.
 
     It cannot be held while the machines that nothing controls, plus the others at their lowest
-    limits, draw more. Such a moment is allowed that draw.
+    limits, draw more. Such a moment is allowed that draw. A clean stop is no such excuse.
     """
 
     def __init__(
@@ -41,7 +41,9 @@ class MinuteChecker:
         operator = self._operator
         nodes = self._checker.nodes.values()
         controlled = {
-            id(node.machine): node for node in nodes if node.is_up and not node.machine.is_stuck
+            id(node.machine): node
+            for node in nodes
+            if (node.is_up or node.is_stopped_cleanly) and not node.machine.is_stuck
         }
         regulations = [node.power.regulation for node in nodes if node.power is not None]
         if any(each.pooled_excess_watts for each in regulations):

@@ -72,6 +72,8 @@ def test_the_chaos_run_commits_layout_changes():
 
 
 SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist", "run-outside-the-row")
+BROKEN_ACCOUNTS = ("account-forgets-debt", "stop-keeps-burst")
+"""These show at the end of a run, which a small rack reaches sooner."""
 
 
 @pytest.mark.slow
@@ -80,9 +82,10 @@ SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist", "run-outside-the-r
     [*(one for one in MUTANTS if one not in SLOWLY_CAUGHT), *slow_cases(SLOWLY_CAUGHT)],
 )
 def test_chaos_run_detects_each_mutant(mistake: str) -> None:
+    nodes = 5 if mistake in BROKEN_ACCOUNTS else NODES
     for seed in range(1, SEEDS_MAX + 1):
         outcome = play(
-            RunRequest(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2, mistake=mistake)
+            RunRequest(scenario="chaos", nodes=nodes, seed=seed, loss_ratio=0.2, mistake=mistake)
         )
         if outcome.violations:
             break
