@@ -23,10 +23,11 @@ REPLACED_RATIO = 0.6
 _IDLE_SECONDS = 15.0
 _SATURATED_SECONDS = 65.0
 _REPLACEMENT_SECONDS = 40.0
-_SAVING_SECONDS = 40.0
+_SAVING_SECONDS = 100.0
+"""Long enough that the pool forgets the limit that it learned under load."""
 _BURST_SECONDS = (4.0, 12.0)
-_UPGRADE_SECONDS = (4.0, 50.0)
-"""Seeds take turns to restart the agents quickly and slowly."""
+_UPGRADE_SECONDS = (None, 50.0, 4.0)
+"""For how long all agents stop during the last burst. Seeds take turns."""
 
 
 @dataclass(slots=True)
@@ -66,13 +67,12 @@ class PowerChaos:
         if site.minutes is not None:
             self._saturate()
             self._saturate_after_replacements()
-            self._burst(restarts=False)
-            self._burst(restarts=True)
+            self._burst(_UPGRADE_SECONDS[site.world.seed % len(_UPGRADE_SECONDS)])
 
-    def _burst(self, *, restarts: bool) -> None:
-        """Load a healthy rack after an idle minute, so that its pool bursts and must repay that.
+    def _burst(self, down_seconds: float | None) -> None:
+        """Load a healthy rack after an idle period, so that its pool bursts and must repay that.
 
-        With `restarts`, all agents stop cleanly during the burst, and lose their accounts.
+        With `down_seconds`, all agents stop cleanly during the burst, and lose their accounts.
         """
         site = self.site
         for machine in site.machines:
@@ -81,9 +81,8 @@ class PowerChaos:
         self._load(0.0)
         site.run_for(_SAVING_SECONDS)
         self._load(1.0)
-        if restarts:
+        if down_seconds is not None:
             site.run_for(site.chance.uniform(*_BURST_SECONDS))
-            down_seconds = _UPGRADE_SECONDS[site.world.seed % 2]
             for node in site.living:
                 site.upgrade(node, down_seconds)
         site.run_for(_SATURATED_SECONDS)
