@@ -26,7 +26,7 @@ from cluster.power.meter import METERED_ACCURACY_RATIO
 _WINDOW_SECONDS = 60.0
 """Much longer than a late meter and the nodes disagree after a change of load."""
 _USUAL_SECONDS = 600.0
-"""The time constant of the usual surplus, which a new load has barely changed by its overload."""
+"""The time constant of the usual surplus."""
 _ERROR_RATIO_MAX = 0.1
 """A surplus above this part of the budget is a load, even if it is not new."""
 
@@ -72,7 +72,8 @@ class _Surplus:
         if not is_cut:
             self._usual_count += 1
             weight = 1 / min(self._usual_count, _USUAL_SECONDS)
-            self._usual_watts += weight * (watts - self._usual_watts)
+            # The oldest value is from before any load that is about to cause an overload.
+            self._usual_watts += weight * (self._window.values[0] - self._usual_watts)
             self._usual_nodes_watts += weight * (nodes_watts - self._usual_nodes_watts)
 
     @property
@@ -80,10 +81,14 @@ class _Surplus:
         """A late meter's errors cancel in the mean, and the last value shows a fall at once."""
         return min(self._window.values[-1], fmean(self._window.values))
 
+    @property
+    def is_usual_known(self) -> bool:
+        return self._usual_count >= _WINDOW_SECONDS
+
     def is_load(self, static_watts: float, budget_watts: int) -> bool:
         """Whether the surplus is more than the static loads and the meters' errors."""
         error_watts = _ERROR_RATIO_MAX * budget_watts
-        if self._usual_count >= _WINDOW_SECONDS:
+        if self.is_usual_known:
             error_ratio = (self._usual_watts - static_watts) / max(1.0, self._usual_nodes_watts)
             usual_watts = error_ratio * self._nodes_watts + METERED_ACCURACY_RATIO * budget_watts
             error_watts = min(error_watts, usual_watts)
@@ -132,9 +137,13 @@ class LastingLoad:
         elif any(each.is_load(allowed.static_watts, budget_watts) for each in surpluses):
             self.gap_watts = self._least_gap_watts
 
-    def busy_watts(self, allowed: AllowedDraw) -> float | None:
-        """Return the most that a meter would show without a cut; None if that is not known."""
-        if self.gap_watts is None:
+    def busy_watts(self, allowed: AllowedDraw, budget_watts: int) -> float | None:
+        """Return the most that a meter would show without a cut; None if no load remains."""
+        loads_watts = [
+            each.watts
+            for each in (self._surpluses[name] for name in self._names)
+            if not each.is_usual_known or each.is_load(allowed.static_watts, budget_watts)
+        ]
+        if self.gap_watts is None or not loads_watts:
             return None
-        surplus_watts = max(self._surpluses[name].watts for name in self._names)
-        return allowed.uncut_watts - self.gap_watts + surplus_watts
+        return allowed.uncut_watts - self.gap_watts + max(loads_watts)

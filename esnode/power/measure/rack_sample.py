@@ -19,9 +19,10 @@ from esnode.model.readings.snapshot import NodePower
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 
-_STATIC_RATIO_MAX = 0.03
+_STATIC_RATIO_MAX = 0.025
 """Static loads are subtracted from the meter up to this part of the budget. Whatever they leave
-unused goes to the nodes, and the margin must cover it until the meter shows that it is needed."""
+unused goes to the nodes, and the margin must cover it until the meter shows that it is needed.
+The rest of the margin covers the tolerance of feedback."""
 _RESERVE_RATIO_MIN = 0.05
 """A module's limit can hold a node's maximum below that of its GPUs."""
 

@@ -23,14 +23,14 @@ class Rack:
             readings = {"pdu": nodes_watts + surplus_watts}
             self.load.record_meters(readings, nodes_watts, self._now, is_cut=is_cut)
             self.load.record_gap(self._allowed.uncut_watts - nodes_watts, self._now)
-        return self.load.busy_watts(self._allowed)
+        return self.load.busy_watts(self._allowed, BUDGET)
 
     def overload(self, nodes_watts, surplus_watts, *, is_mean=False):
         """Run the minute in which a cut is learned."""
         for _ in range(61):
             self.run(1, nodes_watts, surplus_watts)
             self.load.learn(self._allowed, BUDGET, is_mean=is_mean)
-        return self.load.busy_watts(self._allowed)
+        return self.load.busy_watts(self._allowed, BUDGET)
 
 
 def test_nothing_is_predicted_before_an_overload_or_after_its_end():
@@ -48,7 +48,8 @@ def test_constant_error_of_a_meter_cancels():
     rack.run(100, 9000, 450, is_cut=False)
     rack.overload(9000, 2450)
 
-    assert rack.run(1, 9000, 450) == 9450
+    assert rack.run(1, 9000, 1450) == 10_450
+    assert rack.run(1, 9000, 450) is None
 
 
 def test_idle_nodes_count_as_busy_as_during_the_overload():
