@@ -21,9 +21,7 @@ def play(scenario):
     return result
 
 
-@pytest.mark.parametrize(
-    "scenario", ["pausing_jobs", *slow_cases(["gone", "high_meter", "high_meter_pausing_jobs"])]
-)
+@pytest.mark.parametrize("scenario", ["pausing_jobs", *slow_cases(["gone", "high_meter"])])
 def test_throttle_ends_once_the_load_has_gone(scenario):
     result = play(scenario)
 
@@ -44,9 +42,15 @@ def test_jobs_get_what_the_remaining_load_leaves(scenario):
         assert result["deepest_cut_ratio"] < 0.7
 
 
-@pytest.mark.parametrize("scenario", slow_cases(["strict_pausing_jobs"]))
-def test_pause_of_the_jobs_releases_nothing_that_their_work_needs(scenario):
-    result = play(scenario)
+def test_pausing_jobs_regain_their_speed_behind_a_meter_that_reads_high():
+    result = play("high_meter_pausing_jobs")
+
+    assert result["last_speed_percent"] >= result["usual_speed_percent"] - 2
+    assert result["seconds_over"] == 0
+
+
+def test_pause_of_the_jobs_releases_nothing_that_their_work_needs():
+    result = play("strict_pausing_jobs")
 
     assert 0 < result["last_cut_ratio"] < 0.75 * result["deepest_cut_ratio"]
     assert result["seconds_over"] == 0
