@@ -11,6 +11,7 @@ from contextlib import ExitStack
 import pytest
 import trio
 
+from esnode.base.text import percent_text
 from esnode.views.text.cluster_text import long_watts
 from tests.e2e.process.test_web_view import keep_picture
 from tests.support.harness.agent.agents import eventually, run_esnode
@@ -71,7 +72,9 @@ def compare(rack, expected_bounds):
         figure = shown.get(f"{name} draw", "")
         assert f"{long_watts(row['draw_watts'])} of {long_watts(bound_watts)}" in figure
         assert ("limit" in figure) == bool(row["limit_watts"])
-        if row["draw_watts"] is not None:
+        if not row["is_draw_complete"] and row["highest_draw_watts"] is not None:
+            assert f"(up to {percent_text(row['highest_draw_watts'] / bound_watts)})" in figure
+        elif row["draw_watts"] is not None:
             (percent,) = re.findall(r"\(\d+%", figure)
             assert percent in printed(rack, f"power status {name}")
     assert expected_bounds.items() <= bounds.items()
