@@ -17,7 +17,7 @@ FAILED_BEFORE = (
     "strict:raiser+hot",
     "strict:low-reserve+meter-lost+restart",
     "strict:low-reserve+crash",
-    "peak:meter-frozen@all+fans",
+    "peak:pause=60+meter-frozen@all+fans",  # only a meter that has wavered can be seen to freeze
     "strict:refuse+cut=10",
     "strict:step@n1+refuse",
     "strict:disk-full+step=60@n1",
