@@ -70,6 +70,7 @@ nav:
       - Membership: cluster/membership.md
       - Maintenance: cluster/maintenance.md
       - Upgrading: upgrade.md
+      - Upgrading from earlier releases: upgrade-earlier.md
       - Automatic control: cluster/control.md
       - Working from a laptop: cluster/remote.md
       - Windows and macOS: cluster/windows-macos.md

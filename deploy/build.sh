@@ -148,7 +148,7 @@ build_linux() {  # ARCH MACHINE CONDA_PLATFORM
     for command in "$bundle"/bin/*; do install "$packaging/command.sh" "$root/usr/bin/${command##*/}"; done
     cp "$bundle"/systemd/*.{service,socket} "$root/usr/lib/systemd/system/"
     cp -r "$work/share" "$root/usr/"
-    cp "$work"/source/{README.md,CHANGELOG.md,docs/upgrade.md,LICENSE} "$root/usr/share/doc/esnode/"
+    cp "$work"/source/{README.md,CHANGELOG.md,docs/upgrade*.md,LICENSE} "$root/usr/share/doc/esnode/"
     for format in tar deb rpm; do
         if wants $format; then step "$target: packing the $format"; "pack_$format"; fi
     done

@@ -1,4 +1,4 @@
-"""No identifier uses one of the outdated terms that docs/compatibility.md lists."""
+"""No identifier uses an outdated term."""
 
 import ast
 import re
