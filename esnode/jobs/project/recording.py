@@ -38,7 +38,7 @@ def record(folder: str, selection: Selection, origin: str) -> Recording:
     try:
         _check_limits(folder, selection.files)
         with adding_contents(store):
-            files = _keep_all(store, folder, selection.files)
+            files = _keep_all(store, folder, {**selection.linked_files, **selection.files})
             store.write_list(name, files)
     except OSError as error:
         files, problem = {}, str(error.strerror)

@@ -4,16 +4,20 @@ import errno
 import os
 import re
 import subprocess
+from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import NamedTuple
 
 from esnode.jobs.project import rules
-from esnode.jobs.project.files import name_in
+from esnode.jobs.project.files import link_target, name_in
 
 _GIT_SECONDS = 60.0
 _OTHER_REPOSITORY = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")
 """A git hook that submits a job has these, and they may be relative to another folder."""
+_LINK_MODE = "120000"
+_LINKED_FILES_MAX = 1000
+"""Every start reads each of these, and many links may lead to one large folder."""
 _FOLDER_AND_COMMIT = re.compile(r"(?s)\A(.*?)\n(?:([0-9a-f]{40,64})\n)?\Z")
 
 
@@ -29,6 +33,8 @@ class Selection(NamedTuple):
     """The commit that is checked out; empty outside git, and before the first commit."""
     module_paths: Mapping[str, str] = {}
     """The absolute path of a tracked file for each module that has one."""
+    linked_files: Mapping[str, bool] = {}
+    """Further paths of `files`, through tracked links to folders."""
 
 
 def select_files(
@@ -72,7 +78,8 @@ def _select_in_git(
     top = _git(folder, "rev-parse", "--show-toplevel").removesuffix("\n")
     answer = _git(folder, "rev-parse", "--absolute-git-dir", "--revs-only", "HEAD")
     git_folder, commit = _FOLDER_AND_COMMIT.findall(answer)[0]
-    tracked = _git_files(top, "--recurse-submodules")
+    modes = _tracked_modes(top)
+    tracked = modes.keys()
     found = {
         module: paths[0] for module in modules if (paths := rules.module_files(module, tracked))
     }
@@ -88,20 +95,40 @@ def _select_in_git(
         kept |= _kept_in_clones(top, named_here - tracked)
     prefix = os.path.join(inside, "")
     way_up = "../" * prefix.count("/")
-    files = {
-        name.removeprefix(prefix) if name.startswith(prefix) else way_up + name: is_tracked
-        for name, is_tracked in kept.items()
-    }
+    links = sorted(name for name, mode in modes.items() if mode == _LINK_MODE)
+
+    def from_folder(files: Mapping[str, bool]) -> dict[str, bool]:
+        return {
+            name.removeprefix(prefix) if name.startswith(prefix) else way_up + name: is_tracked
+            for name, is_tracked in files.items()
+        }
+
     # `git clean`, editors and most uploads leave git's own folder alone. But on another file
     # system, as for a linked work tree, a marker would prove nothing about the job's folder.
     is_beside = os.stat(git_folder).st_dev == os.stat(folder).st_dev
     return Selection(
-        files,
+        from_folder(kept),
         os.path.relpath(git_folder, folder) if is_beside else os.curdir,
         is_in_git=True,
         commit=commit,
         module_paths={module: os.path.join(top, name) for module, name in found.items()},
+        linked_files=from_folder(_through_linked_folders(top, links, kept)),
     )
+
+
+def _through_linked_folders(
+    top: str, links: Iterable[str], kept: Mapping[str, bool]
+) -> dict[str, bool]:
+    """Return the kept files as a program can spell them, so that a changed link is noticed."""
+    names = sorted(kept)
+    found: dict[str, bool] = {}
+    for link in links:
+        target = link_target(top, link)
+        # `0` follows `/` in the alphabet, so these are the names below the target.
+        below = names[bisect_left(names, f"{target}/") : bisect_left(names, f"{target}0")]
+        if target and len(found) + len(below) <= _LINKED_FILES_MAX:
+            found |= {link + name.removeprefix(target): kept[name] for name in below}
+    return found
 
 
 def _kept_in_repository(top: str, tracked: Set[str], named: Set[str]) -> set[str]:
@@ -179,6 +206,11 @@ def _modules_in(folder: Path) -> Iterator[Path]:
                 f"{entry.path}/__init__.py"
             ):
                 yield from _modules_in(Path(entry.path))
+
+
+def _tracked_modes(top: str) -> dict[str, str]:
+    entries = _git_files(top, "--stage", "--recurse-submodules")
+    return {entry.partition("\t")[2]: entry.partition(" ")[0] for entry in entries}
 
 
 def _git_files(top: str, *options: str) -> set[str]:

@@ -174,6 +174,26 @@ def test_a_link_that_points_elsewhere_holds_the_job(user, busy, tmp_path, link, 
 
 
 @needs_root
+@pytest.mark.parametrize("is_relinked", [False, True])
+def test_a_linked_folder_that_only_the_program_names_is_kept(user, busy, tmp_path, is_relinked):
+    files = {"a/x.yaml": "a", "b/x.yaml": "b", "train.py": "print(open('now/x.yaml').read())"}
+    write_files(tmp_path, files)
+    (tmp_path / "now").symlink_to("a")
+    commit_all(tmp_path)
+    job, _ = user.submit("--gpus=1", *TRAIN)
+    write_files(tmp_path, {"a/x.yaml": "edited"})
+    if is_relinked:
+        subprocess.run(["ln", "-sfn", "b", "now"], cwd=tmp_path, check=True)
+    (tmp_path / "go").touch()
+
+    if is_relinked:
+        user.wait_for(job, "stopped")
+        assert f"link target of '{tmp_path}/now/x.yaml' has changed" in shown(user, job)["reason"]
+    else:
+        assert last_line(user, job) == "a"
+
+
+@needs_root
 @pytest.mark.parametrize("has_prefix", [False, True])
 def test_versions_of_one_size_and_second_do_not_share_bytecode(user, busy, tmp_path, has_prefix):
     user.variables["PYTHONDONTWRITEBYTECODE"] = ""

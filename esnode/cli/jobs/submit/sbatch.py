@@ -91,7 +91,10 @@ def refuse_unmet_requests(
         )
         alternatives = ["To run it on the CPU, add --gpus 0."] if lacks_gpus else []
         if lacks_index:
-            alternatives.append(f"To run one task, add --env {_INDEX_VARIABLE}=INDEX.")
+            alternatives.append(
+                f"To run one task, add --env {_INDEX_VARIABLE}=INDEX "
+                f'--env {_DIRECTORY_VARIABLE}="$PWD".'
+            )
         message = (
             f"{os.path.basename(path)} asks for {' and '.join(missing)} in its #SBATCH lines, "
             f"which esnode does not apply. Use `{command}`. {' '.join(alternatives)}"
