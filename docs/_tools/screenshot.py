@@ -41,6 +41,7 @@ def capture_web_view(demo: DemoCluster, folder: Path) -> bytes:
 
 
 def url_of(demo: DemoCluster) -> str:
+    """Return the address of the first agent."""
     return announced_address(demo.machines[0].folder)
 
 

@@ -23,6 +23,7 @@ from esnode.cli.shared.options import (
 from esnode.cli.shared.table_options import usage_errors, with_table_options
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.cli.watch import refresh
+from esnode.jobs.model.list_filter import parse_states
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.documents.jobs import AnyJob, ClusterJobList, NodeJobList
 from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability
@@ -51,14 +52,6 @@ _TIMEOUT_SECONDS = 35.0
 """The agent waits 15 s for its peers, and another request may be ahead of this one."""
 _REFRESH_SECONDS = 2.0
 _NO_OPEN_JOBS = "queued or running jobs (--all includes finished jobs)"
-_STATE_SYNONYMS = {
-    "moving": "handed",
-    "pending": "queued",
-    "pd": "queued",
-    "r": "running",
-    "completed": "succeeded",
-}
-"""Slurm's names."""
 _STANDALONE_COLUMNS = (
     fields.text("NODE", "name"),
     fields.text("STATE", "state"),
@@ -241,11 +234,13 @@ def jobs(
     """
     if is_local and node is not None:
         raise click.UsageError("pass either --local or --node")
+    try:
+        wanted_states = parse_states(_words(states))
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--state") from None
     wanted = JobFilter(
         users=_words(users) | ({system.user_name()} if is_own else set()),
-        states=frozenset(
-            _STATE_SYNONYMS.get(word, word) for word in map(str.lower, _words(states))
-        ),
+        states=wanted_states,
         name=name,
     )
     is_all = is_all or bool(wanted.states)

@@ -139,17 +139,22 @@ class Agent:
             states: only the jobs in these states, as for `esnode jobs --state`.
             name: only the jobs whose name contains this text, or matches this pattern.
         """
+        from esnode.jobs.model.list_filter import parse_states
         from esnode.sdk.jobs.job_filter import JobFilter
         from esnode.sdk.jobs.jobs import fetch_cluster_jobs
 
         if isinstance(users, str) or isinstance(states, str):
             raise InvalidRequest('users and states take a list, such as ["ada"]')
+        try:
+            wanted = JobFilter(frozenset(users), parse_states(states), name)
+        except ValueError as error:
+            raise InvalidRequest(f"states: {error}") from None
         listing = fetch_cluster_jobs(
             self.endpoint,
             is_all=include_ended or bool(states),
             timeout_seconds=_LISTING_SECONDS,
             may_be_standalone=True,
-            wanted=JobFilter(frozenset(users), frozenset(states), name),
+            wanted=wanted,
         )
         return cast("JobListing", listing)  # the released type has fewer keys
 

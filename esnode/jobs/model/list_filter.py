@@ -1,6 +1,7 @@
 """The words by which a list of jobs is filtered, the same on a node and in a command. No I/O."""
 
 import re
+from collections.abc import Iterable
 from functools import lru_cache
 
 from esnode.jobs.model.name_patterns import is_pattern, matches_name
@@ -12,7 +13,29 @@ UNSUCCESSFUL = "unsuccessful"
 SEARCH_CHARACTERS_MAX = 128
 FILTER_WORDS_MAX = 64
 """Of users, and of states."""
+_STATES = frozenset({*JobState, "cancelled", "unreachable", UNSUCCESSFUL})
+_STATE_SYNONYMS = {
+    "moving": "handed",
+    "waiting": "queued",
+    # Slurm's names.
+    "pending": "queued",
+    "pd": "queued",
+    "r": "running",
+    "completed": "succeeded",
+}
 _NUMBER = re.compile(r"\d+(\.\d+)?(e-?\d+)?")
+
+
+def parse_states(words: Iterable[str]) -> frozenset[str]:
+    """Return the states of a filter, as typed by a user.
+
+    Raises:
+        ValueError: a word is no state. It would select no job, and so could hide failures.
+    """
+    states = frozenset(_STATE_SYNONYMS.get(word, word) for word in map(str.lower, words))
+    if unknown := states - _STATES:
+        raise ValueError(f"{min(unknown)!r} is no state; choose from {', '.join(sorted(_STATES))}")
+    return states
 
 
 @lru_cache(maxsize=256)

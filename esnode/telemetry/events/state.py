@@ -18,14 +18,13 @@ from dataclasses import field
 import msgspec
 
 from cluster.base.structs import dataclass, replace
-from esnode.model.readings.events import GpuFault
+from esnode.model.readings.events import XID, GpuFault
 from esnode.telemetry.events.counters import EventCount, EventCounters
 from esnode.telemetry.events.deduplication import EventDeduplicator, Occurrence, Subject
 from esnode.telemetry.events.kinds import EventSignature, explain, recovery_action
 from esnode.telemetry.events.remedies import FAULT_REMEDIES, EventExplanation, Remedy, Severity
 from esnode.telemetry.events.reports import (
     QUIET_KINDS,
-    XID,
     DriverLoaded,
     EventReport,
     Finding,

@@ -94,7 +94,7 @@ RACK_POWER = (
         ("rack_power_caps_watts", "gauge", "Sum of the rack's node caps and static loads; absent if a cap is unknown.", _each(lambda p: p.caps_watts)),
         ("rack_power_total_draw_watts", "gauge", "The draw that every view shows: the meter, or else the reporting nodes and the static loads.", _each(lambda p: p.total_draws_watts)),
         ("rack_power_draw_complete", "gauge", "1 if the total draw covers every load; 0 if it lacks a node, and is a lower bound.", _each(lambda p: p.complete_draws)),
-        ("rack_power_headroom_watts", "gauge", "The budget, or a lower temporary limit or fallback, minus the total draw.", _each(lambda p: p.headrooms_watts)),
+        ("rack_power_headroom_watts", "gauge", "The budget, or a lower temporary limit or fallback, minus the total draw. Only an upper bound while that draw is incomplete.", _each(lambda p: p.headrooms_watts)),
         ("rack_power_draw_watts", "gauge", "Sum of the power draw of the rack's reporting nodes, without static loads.", _each(lambda p: p.draws_watts)),
         ("rack_power_binding", "gauge", "1 if this budget holds nodes back: they ask for more than it has, and their other budgets would allow more.", _each(lambda p: p.bindings)),
         ("power_cap_domain", "gauge", "One series for the node's rack and each domain above it; 1 for the one that allows the node the lowest cap.", _each(lambda p: p.cap_domains)),

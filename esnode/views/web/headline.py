@@ -113,7 +113,7 @@ def _meaning(rack: str, verdict: RackVerdict, above: Sequence[DomainSummary]) ->
             predicted = prediction_text(verdict)
             return (
                 f"The budget is not enforced{predicted and ': '}{predicted}. "
-                "`esnode report` predicts what it would gain."
+                "`esnode power capacity` shows what a larger budget or a peak would change."
             )
         case "no_budget":
             return f"{_shared_bounds_text(above)} Run `esnode power budget set {rack} WATTS`."

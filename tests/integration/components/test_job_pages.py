@@ -219,8 +219,26 @@ async def test_job_beyond_the_first_page_has_its_own_page(cluster):
     assert "<h1>seed-7</h1>" in await cluster.html(f"job={job.id[-8:]}")
 
 
+async def test_filters_need_no_further_parameter_and_no_exact_spelling(cluster):
+    async def names(query):
+        return {job["name"] for job in (await cluster.document(query))["jobs"]}
+
+    assert "crashed-long-ago" in await names("part=ended")
+    assert "crashed-long-ago" in await names("state=FAILED")
+    assert await names("state=waiting&name=%20prepare%20") == {"prepare"}
+
+
+async def test_folded_row_names_no_node_because_its_jobs_ran_on_several(cluster):
+    row = re.search(
+        r'<tr id="ended-(?:(?!</tr>).)* more</a>.*?</tr>', await cluster.html("view=jobs"), re.S
+    )
+
+    assert not re.search(r"\bn[12]\b", visible_text(row[0]))
+
+
 @pytest.mark.parametrize(
-    "query", ["cursor=9.1.a", "limit=0", "limit=x", "part=done", "cursor=1.1.a&fold=1"]
+    "query",
+    ["cursor=9.1.a", "limit=0", "limit=x", "part=done", "state=faild", "cursor=1.1.a&fold=1"],
 )
 async def test_bad_query_gets_one_error_that_names_its_key(query):
     error = (await ListedCluster().document(query))["error"]

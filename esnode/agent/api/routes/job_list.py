@@ -21,7 +21,7 @@ from esnode.jobs.cluster.queries.document import describe_cluster_jobs
 from esnode.jobs.cluster.queries.listing import ROWS_ON_THE_LOOP_MAX, JobLister
 from esnode.jobs.cluster.queries.listing_wire import PARTS, JobListRequest, Position
 from esnode.jobs.cluster.queries.merging import ClusterJobs
-from esnode.jobs.model.list_filter import FILTER_WORDS_MAX, SEARCH_CHARACTERS_MAX
+from esnode.jobs.model.list_filter import FILTER_WORDS_MAX, SEARCH_CHARACTERS_MAX, parse_states
 from esnode.model.documents.jobs import ClusterJobList
 from esnode.model.routes.jobs import CLUSTER_JOBS
 
@@ -70,9 +70,12 @@ def _wanted_jobs(request: Request) -> JobListRequest:
         raise BadRequest(f"name: pass at most {SEARCH_CHARACTERS_MAX} characters")
     if after and query.get("fold") == "1":
         raise BadRequest("cursor: a folded list has one page; leave out `fold`")
-    states = _words(request, "state")
+    try:
+        states = tuple(sorted(parse_states(_words(request, "state"))))
+    except ValueError as error:
+        raise BadRequest(f"state: {error}") from None
     wanted = JobListRequest(
-        is_all=query.get("all") == "1" or bool(states),
+        is_all=query.get("all") == "1" or bool(states) or part == "ended",
         job_id=job_id if re.fullmatch("[0-9a-z]{8,26}", job_id) else "",
         states=states,
         part=part,
@@ -86,7 +89,7 @@ def _wanted_jobs(request: Request) -> JobListRequest:
     return wanted._replace(
         user=users[0] if len(users) == 1 else "",
         users=users if len(users) > 1 else (),
-        name=query.get("name", ""),
+        name=query.get("name", "").strip(),
         is_folded=query.get("fold") == "1",
     )
 

@@ -102,7 +102,8 @@ def merge(records: Iterable[HighestDraw]) -> list[HighestDraw]:
     merged = []
     for _, group in sorted(groups.items()):
         highest = max(group, key=lambda one: one["draw_watts"] / max(1, one["bound_watts"])).copy()
-        longest = max(group, key=lambda one: one["recorded_minutes"])
+        # Of equally long records, the one with an outage is right: a node misses its own.
+        longest = max(group, key=lambda one: (one["recorded_minutes"], one["partial_minutes"]))
         highest["recorded_minutes"] = longest["recorded_minutes"]
         highest["partial_minutes"] = longest["partial_minutes"]
         highest["over_minutes"] = max(one["over_minutes"] for one in group)

@@ -83,7 +83,10 @@ def test_jobs_names_an_unknown_node_or_state(agent):
 
     assert result.exit_code == 2
     assert "no node 'n9'" in result.stderr
-    assert "the states are: failed, queued, running" in run("jobs -t faild").stdout
+    assert "the states are: failed, queued, running" in run("jobs -t succeeded").stdout
+    mistyped = run("jobs -t faild")
+    assert mistyped.exit_code == 2
+    assert "'faild' is no state" in mistyped.stderr
 
 
 def test_jobs_watch_prints_each_new_listing_until_interrupted(agent, monkeypatch):

@@ -131,6 +131,15 @@ def test_node_that_was_down_hides_no_overload_of_its_peers():
     assert highest.merge([long, short]) == [short | {"recorded_minutes": 900, "maximum": maximum}]
 
 
+def test_node_that_was_down_hides_no_outage_that_its_peer_saw():
+    returned = {"domain": "rack:r01", "bound": "budget", "bound_watts": BUDGET, "at_ms": 0}
+    returned |= {"draw_watts": 4000, "recorded_minutes": 3, "over_minutes": 0, "partial_minutes": 0}
+
+    (record,) = highest.merge([returned, returned | {"partial_minutes": 1}])
+
+    assert record["partial_minutes"] == 1
+
+
 async def test_draw_without_a_budget_is_recorded_and_is_no_overload(rack):
     rack.play([3370] * 200, budget=4000)
     rack.play([4200] * 180, budget=None)
