@@ -89,6 +89,12 @@ nav:
       - State directory: state-directory.md
       - Compatibility: compatibility.md
       - Security model: security.md
+  - Further benchmarks:
+      - Allocation: benchmarks/allocation.md
+      - Breakers and failures: benchmarks/safety.md
+      - Estimates: benchmarks/estimates.md
+      - Jobs: benchmarks/jobs.md
+      - Commands and large sites: benchmarks/cost.md
   - For contributors:
       - Architecture: internals/architecture.md
       - Power proofs and methods: internals/power-proofs.md

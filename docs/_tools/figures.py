@@ -27,7 +27,7 @@ _STYLE: dict[str, str | float] = {
 
 def _work_table() -> dict[str, dict[str, float]]:
     """Read the first table under "Work under a budget", by row and column."""
-    page = (_FOLDER.parent / "tests/benchmarks/results/allocation.md").read_text(encoding="utf-8")
+    page = (_FOLDER.parent / "docs/benchmarks/allocation.md").read_text(encoding="utf-8")
     section = page.partition("## Work under a budget\n")[2]
     table = next(block for block in section.split("\n\n") if block.startswith("|"))
     header, _, *rows = (

@@ -215,7 +215,7 @@ def test_source_and_test_files_named_in_the_manual_exist() -> None:
 
 
 def test_chart_shows_the_figures_of_the_benchmark_table() -> None:
-    page = (ROOT / "tests/benchmarks/results/allocation.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/benchmarks/allocation.md").read_text(encoding="utf-8")
     chart = (ROOT / "docs" / "images" / "work.svg").read_text(encoding="utf-8")
     table = page[page.index("| Budget or trace |") :].partition("\n\n")[0]
     charted = re.findall(r"\d+\.\d", table)

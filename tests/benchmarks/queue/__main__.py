@@ -1,4 +1,4 @@
-"""Benchmarks of the cluster's job queue. See tests/benchmarks/results/jobs.md.
+"""Benchmarks of the cluster's job queue. See docs/benchmarks/jobs.md.
 
 Run `python -m tests.benchmarks.queue` with `replay FOLDER`, `idle`, `cost` or `cancel`.
 """
