@@ -34,7 +34,6 @@ from esnode.views.web.job_text import by_attention
 from esnode.views.web.notices import alerts_of
 from esnode.views.web.scene import NotFound, Scene, together
 from esnode.views.web.trends import (
-    Stored,
     Trends,
     from_their_start,
     merged_history,
@@ -188,17 +187,19 @@ def _shows_everything(demand: HistoryDocument | None, minutes: HistoryDocument |
 
 
 def _with_exact_limits(
-    scene: Scene, bound: Line, draws: list[Line], recorded: Stored
+    scene: Scene, bound: Line, draws: list[Line], minutes: HistoryDocument | None
 ) -> tuple[Line, list[Line]]:
     """Correct the lines of the minute history, to which a short limit is too brief."""
     limits = scene.document_of("limits", LIMITS)
     periods = limit_periods(
         limits["limits"] if limits else (), scene.address.subject, unix_seconds()
     )
+    recorded = stored_series(minutes, series.BOUND)
+    has_minutes = recorded.points or stored_series(minutes, series.NO_BOUND).points
     points = with_limits(bound.points, periods, recorded.step_seconds)
     return bound._replace(points=points), [
         line._replace(points=without_false_breaches(line.points, recorded, points))
-        if recorded.points
+        if has_minutes
         else line
         for line in draws
     ]
@@ -238,7 +239,7 @@ def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
     ]
     bound = line("Budget or limit", "budget", (record.BUDGET, series.BOUND), bound_of(verdict))
     if not is_fine:
-        bound, lines = _with_exact_limits(scene, bound, lines, stored_series(minutes, series.BOUND))
+        bound, lines = _with_exact_limits(scene, bound, lines, minutes)
     lines += [
         line("Caps", "caps", (record.RACK_CAPS,), verdict["caps_watts"]),
         bound,

@@ -224,6 +224,19 @@ async def test_limit_that_no_whole_minute_had_is_drawn_and_looks_like_no_breach(
     assert [value_at("draw", at) for at in times] == [3370, None, None, 3370]
 
 
+async def test_limit_before_the_first_recorded_budget_looks_like_no_breach(value_at):
+    served = served_with({series.MINUTE_DRAW: [3370] * 8, series.NO_BOUND: [1] * 8})
+    start_ms = 1000 * (unix_seconds() - 8 * STEP_SECONDS)
+    points = [(start_ms + 1000 * seconds, 4000) for seconds in range(120, 600, 6)]
+    fine = {"name": record.BUDGET, "labels": {}, "points": points}
+    served["/v1/demand"] = {"series": [fine], "step_ms": 6000}
+
+    await pages_of(with_limit(served, 200, 260, 2500)).html("rack=r01")
+
+    assert [value_at("budget", at) for at in (195, 205)] == [4000, 2500]
+    assert [value_at("draw", at) for at in (195, 205, 265)] == [3370, None, 3370]
+
+
 async def test_breach_of_a_long_limit_stays_and_its_steps_are_exact(value_at):
     bounds = [4000, 4000, 4000, 2500, 2500, 2500, 4000, 4000]
     served = served_with({series.MINUTE_DRAW: [3370] * 8, series.BOUND: bounds})
