@@ -83,8 +83,8 @@ _DOMAIN = "`esnode power status {node}` shows each node and the cause."
 """The alert of a row or another power domain has the domain's ID as its node."""
 NEXT_STEPS = {
     "rack-over-budget": (
-        "Drain or power off the nodes that ignore their caps; `esnode power status --rack {rack}` "
-        "shows each node's draw."
+        "Run `esnode power status --rack {rack}`. If it shows unaccounted watts, look for "
+        "equipment without a slot. If a node draws more than its cap, drain it or power it off."
     ),
     "rack-caps-over-budget": _POWER,
     "rack-unprotected": "`esnode power status` on each node without a confirmed cap names the "
@@ -110,7 +110,8 @@ NEXT_STEPS = {
         f"Move its jobs with {_DRAIN}, stop those that cannot move with `esnode job stop JOB`, or "
         "power it off. Then repair its driver."
     ),
-    "emergency-throttle": "Wait: it eases a minute after the rack is back under budget.",
+    "emergency-throttle": "It ends a few minutes after the extra load. If it stays, look for "
+    "equipment without a slot.",
     "power-budget-exceeded": (
         "Repair, drain or power off the named nodes, or raise the budget; `esnode power status "
         "--rack {rack}` shows each node's state."

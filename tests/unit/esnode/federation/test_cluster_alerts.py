@@ -161,7 +161,8 @@ def test_nodes_with_the_same_alert_share_a_line_and_a_next_step():
         "warning   n2,n3      60s  The power brake slows a GPU",
         "                          Next: Check the power supplies and feeds of n2. Repeat for n3.",
         "info      rack r01   60s  An emergency throttle lowers the caps after an overload",
-        f"{'':26}Next: Wait: it eases a minute after the rack is back under budget.",
+        f"{'':26}Next: It ends a few minutes after the extra load. If it stays, look for "
+        "equipment without a slot.",
         "",
         "To ignore a false or accepted fault, use the line that `esnode status` prints on n[2-3].",
         "",

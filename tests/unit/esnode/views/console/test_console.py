@@ -391,7 +391,7 @@ async def test_overload_is_on_every_screen_until_it_ends(backend, size):
             assert "critical" in header
             assert "✗ rack r01: Draws 5,276 W" in banner
             assert "for 5m  +1 more" in banner
-        await console.sees("Next: Drain or power off", "Next: Move its jobs")
+        await console.sees("Next: Run `esnode power status", "Next: Move its jobs")
         backend.documents["/v1/cluster"] = cluster_of(3)
         await console.press("f5")
         await console.sees("No active alerts.")
