@@ -85,6 +85,13 @@ def test_handler_at_module_level_runs_only_in_the_training(tmp_path, stop, child
     assert stop(f"exec {command}") == ["step 43"]
 
 
+def test_pool_can_run_the_functions_that_the_hook_replaces(tmp_path, stop):
+    pool = "ProcessPoolExecutor(1, None, signal.signal, (signal.SIGINT, signal.SIG_IGN))"
+    main = f"pool = {pool}; pool.submit(os.system, 'true').result(); train()"
+
+    assert stop(f"exec {script(tmp_path, main)}") == ["step 43"]
+
+
 def test_fork_server_that_is_still_importing_the_script_does_not_save(tmp_path, stop):
     loading = f"""{HANDLER}
 if __name__ != "__main__":

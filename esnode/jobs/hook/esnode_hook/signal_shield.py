@@ -22,7 +22,8 @@ from .python_helpers import FORK_SERVER, helper_kind
 
 TYPE_CHECKING = False  # importing `typing` would slow the start of every Python of the job
 if TYPE_CHECKING:
-    from types import FrameType
+    from collections.abc import Callable
+    from types import FrameType, ModuleType
     from typing import Any
 
 SAVING_FILE = "saving"
@@ -57,8 +58,9 @@ class _Shield:
             self._handlers[number] = self._get_handler(number)
             if self._handlers[number] is not None:  # None is a handler outside Python
                 self.signal(number, self._handlers[number])
-        vars(signal).update(signal=self.signal, getsignal=self.getsignal)
-        vars(os).update(system=self.system)
+        _replace(signal, self.signal)
+        _replace(signal, self.getsignal)
+        _replace(os, self.system)
         os.register_at_fork(
             before=self._block, after_in_parent=self._unblock, after_in_child=self._unblock
         )
@@ -152,6 +154,17 @@ class _Shield:
             self.signal(signal.SIGTERM, lambda *_: os._exit(0))  # as PyTorch's, for the parent
 
         module._set_worker_signal_handlers = set_worker_signal_handlers
+
+
+def _replace(module: ModuleType, method: Callable[..., Any]) -> None:
+    """Replace a module's function. A pool pickles that by its name, which a method lacks."""
+
+    def replacement(*arguments: Any, **options: Any) -> Any:
+        return method(*arguments, **options)
+
+    replacement.__module__ = module.__name__
+    replacement.__name__ = replacement.__qualname__ = method.__name__
+    setattr(module, method.__name__, replacement)
 
 
 def _ignore(number: int, frame: FrameType | None) -> None:
