@@ -118,7 +118,8 @@ def _topmost_handlers(
 ) -> list[JobProcess]:
     processes: list[JobProcess] = []
     for process in tree:
-        below = _topmost_handlers(process.children, number, roles)
+        children = [child for child in process.children if not _is_unstarted(child, process, roles)]
+        below = _topmost_handlers(children, number, roles)
         defers = bool(below) and _NEVER_HANDLED_ON_PURPOSE in process.handled
         is_recipient = (
             number in process.handled
@@ -129,6 +130,12 @@ def _topmost_handlers(
         )
         processes += [process] if is_recipient else below
     return processes
+
+
+def _is_unstarted(child: JobProcess, parent: JobProcess, roles: ProcessRoles) -> bool:
+    """Until its exec, a shell's next command still shows the shell's handlers."""
+    is_copy = roles.is_shell(child.pid) and roles.is_copy(child.pid)
+    return is_copy and child.handled == parent.handled and not child.children
 
 
 def _handled(pid: int, status: dict[str, str]) -> frozenset[int]:

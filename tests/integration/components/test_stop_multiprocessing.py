@@ -103,9 +103,14 @@ if __name__ != "__main__":
 
 
 def test_fork_server_that_the_script_has_renamed_does_not_save(tmp_path, stop):
-    """This overwrites the process's arguments, as the package setproctitle does."""
+    """This overwrites the process's arguments, as the package setproctitle does.
+
+    The server also lingers after it has closed its socket, by which it is recognised.
+    """
     renaming = f"""{HANDLER}
-import ctypes
+import atexit, ctypes
+if __name__ != "__main__":
+    atexit.register(time.sleep, 2)
 start, end = map(int, open("/proc/self/stat").read().rpartition(")")[2].split()[45:47])
 ctypes.memmove(start, b"my run".ljust(end - start, b"\\0"), end - start)"""
 

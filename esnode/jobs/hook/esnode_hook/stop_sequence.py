@@ -50,6 +50,8 @@ class StopSequence:
         self.suspended: set[int] = set()
         self._launchers: set[int] = set()
         """The suspended processes that are no shells."""
+        self._needs_kill: set[int] = set()
+        """The processes that must get SIGKILL. One that is exiting may no longer show why."""
         self.has_killed_launcher = False
         """A launcher got SIGKILL in place of the signal, so a wrapper may pass on that code."""
 
@@ -109,6 +111,9 @@ class StopSequence:
         self._helpers = (self._helpers - processes.keys()) | order.helpers
         self.savers |= order.savers
         roles = ProcessRoles(processes, self._environments)
+        self._needs_kill |= {
+            pid for pid in processes if roles.signal_to_stop(pid, self.number) == signal.SIGKILL
+        }
         wrappers = shell_suspension.suspendable(roles, order.wrappers, order.savers, self.number)
         suspended = self._among(wrappers)
         self.suspended |= suspended.keys()
@@ -119,6 +124,8 @@ class StopSequence:
     def _signal(self, processes: ProcessSet, roles: ProcessRoles) -> None:
         for pid, ticks in processes.items():
             number = roles.signal_to_stop(pid, self.number)
+            if pid in self._needs_kill:
+                number = signal.SIGKILL
             # The shield acts only in the main thread, so other threads would start their next run.
             if roles.has_only_shield(pid, self.number) and (
                 pid in self._launchers or roles.leads_to_saved_training(pid)

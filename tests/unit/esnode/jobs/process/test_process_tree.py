@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.structs import replace
 from esnode.jobs.process import signal_handlers
-from esnode.jobs.process.signal_handlers import flatten, subtree
+from esnode.jobs.process.signal_handlers import flatten, recipients, subtree
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 
@@ -47,3 +48,16 @@ def test_kernel_without_lists_of_children_gives_the_same_tree(family, monkeypatc
     monkeypatch.setattr(signal_handlers, "PROC", tmp_path)
 
     assert [process.pid for process in flatten(subtree(family[0]))] == family
+
+
+def test_shell_gets_the_signal_while_its_next_command_still_has_its_handlers():
+    script = "trap : EXIT; trap : USR1; (echo; read -r); :"
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(["bash", "-c", script], **pipes) as root:
+        root.stdout.readline()
+        (shell,) = subtree(root.pid)
+        unstarted = replace(shell.children[0], handled=shell.handled)
+
+        found = recipients([replace(shell, children=(unstarted,))], signal.SIGUSR1)
+
+    assert [process.pid for process in found] == [root.pid]
