@@ -47,6 +47,6 @@ def test_lists_beside_the_last_release(tmp_path, release):
             nodes = rack.agents[ONE].get("/v1/cluster").json()["nodes"]
             (node,) = (one for one in nodes if one["name"] == TWO)
             (fault,) = (one for one in node["conditions"] if one["kind"] == "gpu_fault")
-            assert (fault["gpu_index"], fault["xid"]) == (0, 79)
+            assert (fault["gpu_index"], fault.get("xid")) == (0, 79)
 
         eventually(check, seconds=90)

@@ -145,7 +145,9 @@ def test_limit_on_the_mean_allows_no_longer_excess():
     rack = BurstRack(rising, seconds=60)
     rack.add_limit(rack.budget_watts - 1, is_mean=True)
 
-    assert fmean(rack.checked_limits()[FAULT_SECONDS]) <= rack.tuned_watts
+    limits = rack.checked_limits()[FAULT_SECONDS]
+    assert fmean(limits) <= rack.tuned_watts
+    assert max(limits) <= 1.02 * rack.tuned_watts
 
 
 def test_second_feed_with_brief_overload_allows_no_longer_excess():

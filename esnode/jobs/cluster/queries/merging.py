@@ -85,7 +85,7 @@ class NodeJobs:
         further = request._replace(after=self.last)
         if not request.limit or self.last.part == RUNNING:
             return further
-        # The limit begins anew with each request, so a part that has enough rows is skipped.
+        # The limit applies to each request separately, so skip a part that has enough rows.
         positions = {entry_of_row(job, None).position for job in self.jobs}
         if sum(position.part == self.last.part for position in positions) <= request.limit:
             return further

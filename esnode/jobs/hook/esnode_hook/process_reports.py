@@ -33,7 +33,7 @@ _ENVIRONMENT_BYTES_MAX = 1 << 21
 _CHANGED_BY_A_RESTART = (
     b"_=", b"MASTER_", b"TORCHELASTIC_", b"TORCH_", b"OMPI_", b"PMI", b"PRTE_", b"SLURM_",
 )  # fmt: skip
-"""The beginnings of the variables that a launcher sets anew each time that it starts a rank."""
+"""The prefixes of the variables that a launcher sets each time it starts a rank."""
 
 _descriptors: dict[str, int] = {}
 """By the name of the report. Closing any descriptor of a file would release its lock."""
