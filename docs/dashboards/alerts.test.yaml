@@ -158,7 +158,7 @@ tests:
           - exp_labels: {severity: critical, cluster_id: a, currency: "rack:r01"}
             exp_annotations:
               summary: "rack:r01 draws 200 W more than its budget."
-              runbook: Run `esnode power status` in the rack. Drain or power off the node that draws more than its cap.
+              runbook: Run `esnode power status` in the rack. If the budget is enforced, drain or power off the node that draws more than its cap. In shadow mode, no node is capped yet, so check only that the breaker can carry the draw.
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 0m

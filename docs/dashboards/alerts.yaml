@@ -17,7 +17,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.currency }} draws {{ $value }} W more than its budget."
-          runbook: Run `esnode power status` in the rack. Drain or power off the node that draws more than its cap.
+          runbook: Run `esnode power status` in the rack. If the budget is enforced, drain or power off the node that draws more than its cap. In shadow mode, no node is capped yet, so check only that the breaker can carry the draw.
 
       - alert: EsnodeRackMeterFailed
         expr: |
