@@ -17,6 +17,9 @@ from esnode.jobs.model.container_command import ContainerCommand, container_comm
 from esnode.jobs.process.runnable import SHELLS, local_scripts, missing_script
 
 INTERPRETER = re.compile(r"python[\d.]*|(ba|da|z)?sh|torchrun|accelerate|deepspeed|Rscript|julia")
+LINE_SHELL = ("bash", "-o", "pipefail", "-c")
+"""Runs a line of `--each`. Without pipefail, `python train.py | tee log` succeeds although the
+training was killed."""
 _PYPROJECT = ("pyproject.toml",)
 _PROJECT_FILES = {
     "make": ("Makefile", "makefile", "GNUmakefile"),

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from esnode.base.inputs.errors import BadDocument
 from esnode.base.inputs.files import read_file
+from esnode.cli.jobs.submit.caller_directory import LINE_SHELL
 from esnode.jobs.model.spec_values import PREDECESSORS_MAX, WORD_CHARACTERS_MAX
 
 COMMANDS_MAX = PREDECESSORS_MAX
@@ -17,6 +18,11 @@ _TOKEN = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|(?<!\S)#.*|.""")
 _SHELL_CHARACTERS = frozenset("|&;<>()$`*?[{~")
 _SHELL_START = re.compile(r"\w+=|(?:!|\.|source|exec|time|eval)\s")
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|`[^`]*`")
+_TEST = re.compile(r"(?:\[\[?|test)\s.*")
+_EVALUATES_HOOK = re.compile(
+    r"""\beval\s+"?\$\((?:\S*/)?(?:conda|mamba|micromamba|pyenv|pixi|direnv|spack)\s[^()]*\)"?"""
+)
+"""These programs print code that sets up a shell. Another program's output may be a run."""
 _SOURCES_FILE = re.compile(r"(?:\w+=\S*\s+)*+(?:source|\.)\s")
 _SETS_UP_SHELL = re.compile(
     r"""(?:\w+=\S*\s*)*+
@@ -72,14 +78,14 @@ def _parse(number: int, line: str) -> ListedCommand | None:
     _check_own_effect(number, tokens)
     has_expansion = any(token[0] == '"' and ("$" in token or "`" in token) for token in tokens)
     if has_expansion or _SHELL_START.match(text) or not _SHELL_CHARACTERS.isdisjoint(tokens):
-        # Without pipefail, `python train.py | tee log` succeeds although the training was killed.
-        return ListedCommand(number, ("bash", "-o", "pipefail", "-c", text), text)
+        return ListedCommand(number, (*LINE_SHELL, text), text)
     return ListedCommand(number, tuple(shlex.split(text)), "")
 
 
 def _check_own_effect(number: int, tokens: Sequence[str]) -> None:
     """Refuse a line of a shell script that needs the shell to outlive it."""
     # Quoted text stays a word, but must not look like an operator or a second word.
+    tokens = _TOKEN.findall(_EVALUATES_HOOK.sub("export", "".join(tokens)))
     plain = "".join(re.sub(r"[\s;&|'\"]", "", one) if len(one) > 1 else one for one in tokens)
     plain = _SUBSTITUTION.sub("_", plain).strip()
     if plain.endswith("&") and not plain.endswith("&&"):
@@ -88,7 +94,9 @@ def _check_own_effect(number: int, tokens: Sequence[str]) -> None:
             "Remove the `&`: the queue runs the jobs side by side"
         )
     parts = [part.strip() for part in re.split(r"&&|\|\||;", plain)]
-    if all(map(_SETS_UP_SHELL.fullmatch, parts)):
+    # A test on its own may be a job, but in `[ -f env.sh ] && source env.sh` it is a condition.
+    parts = [part for part in parts if not _TEST.fullmatch(part)]
+    if any(parts) and all(map(_SETS_UP_SHELL.fullmatch, parts)):
         advice = (
             "Run that line in your shell before you submit, or join it to each command with `&&`"
         )

@@ -51,6 +51,19 @@ def run_scripts(command: Sequence[str]) -> list[str]:
     return scripts
 
 
+def commands_with_scripts(command: Sequence[str]) -> Iterator[tuple[list[str], str | None]]:
+    """Yield the words of each simple command, and the script that it runs, if any.
+
+    Unlike `run_scripts`, this includes a script that an earlier command may replace.
+    """
+    folder = os.curdir
+    for words in _simple_commands(command):
+        if words[0] in ("cd", "pushd"):
+            folder = os.path.join(folder, os.path.expanduser(words[-1]))
+        else:
+            yield words, _script_of(words, folder)
+
+
 def python_modules(command: Sequence[str]) -> list[str]:
     """Return the modules that the command runs with `-m`, and `INLINE_CODE` for `python -c`."""
     modules = []

@@ -10,12 +10,15 @@ import re
 import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import takewhile
+from itertools import pairwise, takewhile
 
 from esnode.base.inputs.errors import shortened, shortened_list
 from esnode.base.text import counted
+from esnode.cli.jobs.submit.caller_directory import LINE_SHELL, shell_scripts
+from esnode.cli.jobs.submit.run_scripts import commands_with_scripts
 from esnode.cli.jobs.submit.submit_options import SubmitOptions
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.spec import JobSpec
 from esnode.views.text.text import one_line
 
@@ -27,6 +30,7 @@ _HEADER_CHARACTERS_MAX = 65_536
 _SHOWN_MAX = 12
 _AT_MOST_MAX = 100
 _INDEX_VARIABLE = "SLURM_ARRAY_TASK_ID"
+_SETS_INDEX = re.compile(rf"{_INDEX_VARIABLE}=\S")
 _DIRECTORY_VARIABLE = "SLURM_SUBMIT_DIR"
 """Without it, `cd $SLURM_SUBMIT_DIR` enters the home folder. `SLURM_JOB_ID` must stay unset,
 because libraries would then expect Slurm."""
@@ -67,30 +71,36 @@ _GIVEN_AS = {
 """The key of each option in `SubmitOptions`."""
 
 
-def refuse_unmet_requests(
-    scripts: Iterable[str], spec: JobSpec, given: SubmitOptions, job_file: str | None
-) -> None:
+def refuse_unmet_requests(spec: JobSpec, given: SubmitOptions, job_file: str | None) -> None:
     """Exit with a usage error if the job lacks the GPUs or the index that its scripts ask for."""
-    for path in scripts:
+    for path, has_index in _started_scripts(spec):
         requests = _requests(_header(path))
         gpus_count = int(_equivalents(requests).get("--gpus", 0))
         lacks_gpus = gpus_count > 0 and not spec.gpu_count and given["gpus"] is None
-        lacks_index = _array_of(requests) and not (given.get("is_sweep") or _has_index(spec))
+        lacks_index = bool(_array_of(requests)) and not has_index
         if not (lacks_gpus or lacks_index):
             continue
         missing = [counted(gpus_count, "GPU")] if lacks_gpus else []
         missing += ["an array"] if lacks_index else []
         # A job file and the file of a sweep already have their commands.
-        has_command = given.get("is_sweep") or (job_file is not None and not lacks_index)
+        is_sweep = given.get("is_sweep", False)
+        has_command = (is_sweep or job_file is not None) and not lacks_index
+        typed = _typed_options(None if has_command else job_file)
         command = _submission(
             requests,
             given,
-            _typed_options(None if has_command else job_file),
+            typed if has_command else _without_each(typed),
             () if has_command else spec.command,
-            is_array=bool(lacks_index),
+            is_array=lacks_index,
         )
         alternatives = ["To run it on the CPU, add --gpus 0."] if lacks_gpus else []
-        if lacks_index:
+        if lacks_index and is_sweep:
+            alternatives.append(
+                "That command runs the whole array for this line. To run one task on each line, "
+                f"begin each line with 'export {_INDEX_VARIABLE}=INDEX;', and add "
+                f'--env {_DIRECTORY_VARIABLE}="$PWD".'
+            )
+        elif lacks_index:
             alternatives.append(
                 f"To run one task, add --env {_INDEX_VARIABLE}=INDEX "
                 f'--env {_DIRECTORY_VARIABLE}="$PWD".'
@@ -223,8 +233,40 @@ def _array_text(requests: Mapping[str, str]) -> str:
 
 
 def _has_index(spec: JobSpec) -> bool:
-    is_in_command = any(f"{_INDEX_VARIABLE}=" in word for word in spec.command)
-    return is_in_command or _INDEX_VARIABLE in dict(spec.environment)
+    is_in_command = any(map(_SETS_INDEX.search, spec.command))
+    return is_in_command or bool(dict(spec.environment).get(_INDEX_VARIABLE))
+
+
+def _started_scripts(spec: JobSpec) -> list[tuple[str, bool]]:
+    """Return each script that the command runs, and whether the script gets an array's index.
+
+    An assignment reaches only its own command, so `INDEX=1 source env.sh && bash train.sh` and
+    `INDEX=1; bash train.sh` give the script none.
+    """
+    if container_command(spec.command):
+        return []
+    codes = shell_scripts(spec.command)
+    is_exported = bool(dict(spec.environment).get(_INDEX_VARIABLE)) or any(
+        _SETS_INDEX.search(word) for word in spec.command if word not in codes
+    )
+    scripts = []
+    # In a private directory, only absolute names refer to existing files.
+    with contextlib.suppress(OSError), contextlib.chdir(spec.workdir or "/"):
+        for words, script in commands_with_scripts(spec.command):
+            is_exported = is_exported or _exports_index(words)
+            if script:
+                scripts.append((script, is_exported or any(map(_SETS_INDEX.search, words))))
+    return scripts
+
+
+def _exports_index(words: Sequence[str]) -> bool:
+    if words[0] == "set":
+        return "allexport" in words or any(re.fullmatch(r"-\w*a\w*", word) for word in words)
+    # The words of `INDEX=$(cat n) bash train.sh` end at the bracket, so the script seems separate.
+    if words[-1].endswith(f"{_INDEX_VARIABLE}=$"):
+        return True
+    is_export = "export" in words or "declare" in words
+    return is_export and any(word == _INDEX_VARIABLE or _SETS_INDEX.match(word) for word in words)
 
 
 def _submission(
@@ -262,8 +304,11 @@ def _submission(
 
 def _print_lines(indexes: Sequence[range], command: Sequence[str]) -> str:
     """Return a shell's command that prints a line of `--each` for each index."""
-    line = shlex.join(command).replace("\\", "\\\\").replace("%", "%%")
-    template = shlex.quote(f"{_INDEX_VARIABLE}=%s {line}\\n")
+    assignment, line = f"{_INDEX_VARIABLE}=%s", shlex.join(command)
+    if tuple(command[:-1]) == LINE_SHELL:  # the user's own line of `--each`
+        assignment, line = f"export {assignment};", command[-1]
+    line = line.replace("\\", "\\\\").replace("%", "%%")
+    template = shlex.quote(f"{assignment} {line}\\n")
     return f"printf {template} {' '.join(map(_print_indexes, indexes))}"
 
 
@@ -276,6 +321,14 @@ def _print_indexes(part: range) -> str:
 
 def _words(options: Mapping[str, str]) -> list[str]:
     return [word for pair in options.items() for word in pair]
+
+
+def _without_each(typed: Sequence[str]) -> list[str]:
+    return [
+        word
+        for before, word in pairwise(("", *typed))
+        if "--each" not in (before, word.partition("=")[0])
+    ]
 
 
 def _typed_before_job() -> list[str]:

@@ -68,5 +68,5 @@ def build_draft(document: SpecDocument, given: SubmitOptions, file: str | None) 
     except SpecRefused as refused:
         fail(*(f"{where}: {line}" for line in refused.lines), code=EXIT_USAGE)
     if files is not None:
-        refuse_unmet_requests(files.scripts, spec, given, file)
+        refuse_unmet_requests(spec, given, file)
     return Draft(spec, None if given.get("live_files") else files)

@@ -48,6 +48,8 @@ def test_a_line_fails_if_the_program_before_its_log_filter_is_killed(tmp_path):
         "source venv/bin/activate", '. "$HOME/my env/bin/activate"', "conda activate ml",
         "module load cuda", "cd x && source .venv/bin/activate; export A=1;",
         "source settings", ". ./settings.sh big", "A=1 source run1.sh", "source a && source b",
+        "[ -f env.sh ] && source env.sh", "test -r env.sh && . env.sh",
+        'eval "$(conda shell.bash hook)"', "eval $(~/bin/pyenv init -) && pyenv activate ml",
     ],
 )  # fmt: skip
 def test_a_line_that_only_sets_up_a_shell_is_refused(tmp_path, line):
@@ -67,6 +69,8 @@ def test_a_line_that_ends_in_the_background_is_refused(tmp_path, line):
         "LR=0.1 ./train", "source env.sh && ./train", "bash run1.sh", "./a & ./b; wait",
         "source venv/bin/activate; python a.py", "cd x && make", "a 2>&1", "echo '&'", "echo \\&",
         "settle", "cdk deploy", "conda run -n ml python a.py", "./source x",
+        "test -f model.pt", "[ -f done ] || ./train", 'eval "$(head -1 runs)"',
+        'eval "$(conda shell.bash hook)" && ./train',
     ],
 )  # fmt: skip
 def test_a_line_that_runs_a_program_is_accepted(tmp_path, line):

@@ -1,6 +1,7 @@
 """A script for Slurm gets what its `#SBATCH` lines ask for, or is refused with advice."""
 
 import re
+import subprocess
 import sys
 
 import pytest
@@ -8,6 +9,7 @@ from click.testing import CliRunner
 
 from esnode.cli import cli
 from esnode.cli.jobs.submit import command as submit_command
+from esnode.cli.jobs.submit import each
 from esnode.cli.jobs.submit.sbatch import ignored_note
 from esnode.cli.jobs.submit.shell_differences import shell_differences
 from esnode.cli.shared.context import EXIT_USAGE
@@ -21,6 +23,7 @@ def submit(tmp_path, monkeypatch):
     """Return a function that submits a script, up to the point where the agent is needed."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(submit_command, "open_operator", lambda *_: sys.exit(ACCEPTED))
+    monkeypatch.setattr(each, "open_operator", lambda *_: sys.exit(ACCEPTED))
 
     def run(script, line):
         (tmp_path / "train.sh").write_text(script)
@@ -86,8 +89,63 @@ def test_array_becomes_a_sweep(submit, line):
     assert command.endswith("--gpus 1 --each -")
 
 
-def test_sweep_of_a_script_that_asks_for_gpus_is_refused(submit, tmp_path):
-    (tmp_path / "runs").write_text("bash train.sh 1 | tee log\n")
+@pytest.mark.parametrize(
+    "line",
+    [
+        "bash train.sh",
+        "bash train.sh 1 | tee log",
+        "SLURM_ARRAY_TASK_ID= bash train.sh",
+        "SLURM_ARRAY_TASK_ID=1; bash train.sh",
+        "SLURM_ARRAY_TASK_ID=1 source env.sh && bash train.sh",
+        "git pull && bash train.sh",
+    ],
+)
+def test_line_of_a_sweep_without_an_index_is_refused(submit, tmp_path, line):
+    (tmp_path / "runs").write_text(f"SLURM_ARRAY_TASK_ID=0 bash train.sh\n{line}\n")
+
+    result = submit("#SBATCH --array=0-2\n", "--each runs")
+
+    assert result.exit_code == EXIT_USAGE
+    assert "asks for an array" in result.output
+    assert "line 2" in result.output
+
+
+@pytest.mark.parametrize(
+    ("line", "options"),
+    [
+        ("SLURM_ARRAY_TASK_ID=1 bash train.sh", ""),
+        ("env A=1 SLURM_ARRAY_TASK_ID=1 bash train.sh | tee log", ""),
+        ("cd . && SLURM_ARRAY_TASK_ID=1 bash train.sh", ""),
+        ("export SLURM_ARRAY_TASK_ID=1; source env.sh && bash train.sh", ""),
+        ("SLURM_ARRAY_TASK_ID=1; export SLURM_ARRAY_TASK_ID; bash train.sh", ""),
+        ("SLURM_ARRAY_TASK_ID=$((1 + 1)) bash train.sh", ""),
+        ("for i in 0 1; do SLURM_ARRAY_TASK_ID=$i bash train.sh; done", ""),
+        ("bash train.sh", "--env SLURM_ARRAY_TASK_ID=1"),
+    ],
+)
+def test_line_of_a_sweep_with_an_index_is_accepted(submit, tmp_path, line, options):
+    (tmp_path / "runs").write_text(line)
+
+    assert submit("#SBATCH --array=0-2\n", f"{options} --each runs").exit_code == ACCEPTED
+
+
+@pytest.mark.parametrize("line", ["bash train.sh", "true && bash train.sh | grep '[0-9%]'"])
+@pytest.mark.parametrize("option", ["--each runs", "--each=runs"])
+def test_command_that_is_suggested_for_a_line_runs_the_array(submit, tmp_path, line, option):
+    script = "#SBATCH --array=0-2\necho $SLURM_ARRAY_TASK_ID\n"
+    (tmp_path / "runs").write_text(line)
+
+    printer, _, options = suggestion(submit(script, option)).partition(" | esnode job submit ")
+
+    assert "runs" not in options.split()
+    shell = f"{printer} | tee runs | bash"
+    assert subprocess.check_output(["bash", "-c", shell], text=True) == "0\n1\n2\n"
+    assert submit(script, options.replace("--each -", option)).exit_code == ACCEPTED
+
+
+@pytest.mark.parametrize("before", ["", "cp a b && ", "test -f train.sh && "])
+def test_sweep_of_a_script_that_asks_for_gpus_is_refused(submit, tmp_path, before):
+    (tmp_path / "runs").write_text(f"{before}SLURM_ARRAY_TASK_ID=1 bash train.sh | tee log\n")
 
     result = submit("#SBATCH --gres=gpu:1 --array=1-2\n", "--each runs")
 
