@@ -5,7 +5,9 @@ import stat
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX
+from esnode.jobs.model.stored_scripts import FILE_BYTES_MAX, checksum_of
+
+_FINGERPRINT_BYTES_MAX = 64 * 1024
 
 
 class FileVersion(NamedTuple):
@@ -58,6 +60,21 @@ def read_small_file(path: str) -> bytes | None:
 def read_small_files(paths: Iterable[str]) -> dict[str, bytes]:
     """Return the content of each file that `read_small_file` can read."""
     return {path: content for path in paths if (content := read_small_file(path)) is not None}
+
+
+def fingerprint(path: str) -> str:
+    """Return a text that changes with a file; empty if the file is missing or unreadable.
+
+    A large file is not read, so a new time counts as a change.
+    """
+    try:
+        status = os.stat(path)
+    except OSError, ValueError:
+        return ""
+    if stat.S_ISREG(status.st_mode) and status.st_size > _FINGERPRINT_BYTES_MAX:
+        return f"{status.st_size}-{status.st_mtime_ns // 10**9}"
+    content = read_small_file(path)
+    return "" if content is None else checksum_of(content)
 
 
 def name_in(folder: str, path: str) -> str:

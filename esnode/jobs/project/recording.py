@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from esnode.base.clock import unix_seconds
-from esnode.jobs.project.files import link_targets, read_version, version_size_bytes
+from esnode.jobs.project.files import fingerprint, link_targets, read_version, version_size_bytes
 from esnode.jobs.project.pruning import adding_contents
 from esnode.jobs.project.rules import FILES_MAX, PROJECT_BYTES_MAX
 from esnode.jobs.project.selection import Selection
@@ -39,7 +39,8 @@ def record(folder: str, selection: Selection, origin: str) -> Recording:
         _check_limits(folder, selection.files)
         with adding_contents(store):
             files = _keep_all(store, folder, {**selection.linked_files, **selection.files})
-            store.write_list(name, files)
+            live = {one: fingerprint(f"{folder}/{one}") for one in selection.live_files}
+            store.write_list(name, files, live)
     except OSError as error:
         files, problem = {}, str(error.strerror)
         with store.locked():

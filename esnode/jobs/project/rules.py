@@ -10,6 +10,8 @@ from enum import Enum, auto
 
 FILES_MAX = 20_000
 PROJECT_BYTES_MAX = 256 * 1024**2
+LIVE_FILES_MAX = 1000
+"""The submission and every start read each of these."""
 
 _CODE = (".py", ".sh", ".bash", ".sbatch", ".slurm", ".R", ".r", ".jl", ".pl", ".lua")
 _CONFIGURATION = (".yaml", ".yml", ".toml", ".gin", ".ini", ".cfg", ".conf", ".jsonnet")
@@ -53,6 +55,18 @@ def kept_in_git(
     }
     kept |= {name for name in named if name in tracked or name in untracked}
     return set(filter(may_be_kept, kept))
+
+
+def watched_live_files(
+    included: Iterable[str], tracked: Iterable[str], kept: Collection[str]
+) -> list[str]:
+    """Select the files that are not kept, but whose edits a start names.
+
+    A tracked data set may have too many files, so those nearest to the job's folder come first.
+    """
+    others = sorted(tracked, key=lambda name: name.count("/"))
+    names = dict.fromkeys([*sorted(included), *others])
+    return [name for name in names if name not in kept][:LIVE_FILES_MAX]
 
 
 def folders_with_code(tracked: Iterable[str]) -> set[str]:

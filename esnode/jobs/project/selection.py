@@ -5,7 +5,7 @@ import os
 import re
 import subprocess
 from bisect import bisect_left
-from collections.abc import Collection, Iterable, Iterator, Mapping, Set
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,27 +35,39 @@ class Selection(NamedTuple):
     """The absolute path of a tracked file for each module that has one."""
     linked_files: Mapping[str, bool] = {}
     """Further paths of `files`, through tracked links to folders."""
+    live_files: Sequence[str] = ()
+    """Files that are not kept, but whose edits a start names."""
+
+    def without_files(self) -> Selection:
+        """Return the selection of a job that needs only a marker."""
+        return self._replace(files={}, live_files=())
 
 
 def select_files(
-    folder: str, scripts: Collection[str], named: Collection[str], modules: Collection[str] = ()
+    folder: str,
+    scripts: Collection[str],
+    named: Collection[str],
+    modules: Collection[str] = (),
+    included: Collection[str] = (),
 ) -> Selection:
     """Select for the commands that name these absolute paths, or run these Python modules.
 
-    Raises `OSError` if git fails.
+    An `included` file is kept only if git tracks it, because the others are often generated, or
+    hold secrets. Raises `OSError` if git fails.
     """
     real_folder = os.path.realpath(folder)
     selection = None
     if repository_above(real_folder):
-        selection = _select_in_git(real_folder, scripts, named, modules)
+        selection = _select_in_git(real_folder, scripts, named, modules, included)
     if selection is None:
         named_here = _names_below(folder, named)
         names = {*named_here, *_modules_beside(real_folder, named_here)}
         kept = {*filter(rules.may_be_kept, names), *_names_below(folder, scripts)}
         files = dict.fromkeys(kept, False) | _kept_in_clones(real_folder, named_here)
         selection = Selection(files, os.curdir)
-    files = {**_through_links(folder, named, selection.files), **selection.files}
-    return selection._replace(files=dict(sorted(files.items())))
+    files = {**_through_links(folder, [*named, *included], selection.files), **selection.files}
+    live = rules.watched_live_files(_names_below(folder, included), selection.live_files, files)
+    return selection._replace(files=dict(sorted(files.items())), live_files=live)
 
 
 def repository_above(path: str) -> str:
@@ -72,7 +84,11 @@ def _has_git(folder: Path) -> bool:
 
 
 def _select_in_git(
-    folder: str, scripts: Collection[str], named: Collection[str], modules: Collection[str]
+    folder: str,
+    scripts: Collection[str],
+    named: Collection[str],
+    modules: Collection[str],
+    included: Collection[str],
 ) -> Selection | None:
     """Return None if git does not know the project."""
     top = _git(folder, "rev-parse", "--show-toplevel").removesuffix("\n")
@@ -91,17 +107,18 @@ def _select_in_git(
     kept: dict[str, bool] = {}
     if named_here:
         names = _kept_in_repository(top, tracked, named_here) | _names_below(top, scripts)
+        names.update(filter(rules.may_be_kept, _names_below(top, included) & tracked))
         kept = {name: name in tracked for name in names}
         kept |= _kept_in_clones(top, named_here - tracked)
     prefix = os.path.join(inside, "")
     way_up = "../" * prefix.count("/")
     links = sorted(name for name, mode in modes.items() if mode == _LINK_MODE)
 
+    def relative(name: str) -> str:
+        return name.removeprefix(prefix) if name.startswith(prefix) else way_up + name
+
     def from_folder(files: Mapping[str, bool]) -> dict[str, bool]:
-        return {
-            name.removeprefix(prefix) if name.startswith(prefix) else way_up + name: is_tracked
-            for name, is_tracked in files.items()
-        }
+        return {relative(name): is_tracked for name, is_tracked in files.items()}
 
     # `git clean`, editors and most uploads leave git's own folder alone. But on another file
     # system, as for a linked work tree, a marker would prove nothing about the job's folder.
@@ -113,6 +130,8 @@ def _select_in_git(
         commit=commit,
         module_paths={module: os.path.join(top, name) for module, name in found.items()},
         linked_files=from_folder(_through_linked_folders(top, links, kept)),
+        # A link may lead to a slow file server, as those of git-annex do.
+        live_files=[relative(name) for name in tracked if kept and modes[name] != _LINK_MODE],
     )
 
 

@@ -5,6 +5,7 @@ file that the command names. The project's store holds those files and many more
 have no store, or be on a node that does not see it. The store decides for the files that it keeps.
 """
 
+import contextlib
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
@@ -12,7 +13,13 @@ from typing import NamedTuple, Protocol
 from esnode.jobs.model.project import Project, project_of
 from esnode.jobs.model.stored_scripts import HELD_FOR_CHANGE, HELD_FOR_MISSING, checksum_of, unpack
 from esnode.jobs.project import bytecode, rules
-from esnode.jobs.project.files import link_target, name_in, read_small_file, read_version
+from esnode.jobs.project.files import (
+    fingerprint,
+    link_target,
+    name_in,
+    read_small_file,
+    read_version,
+)
 from esnode.jobs.project.pruning import adding_contents
 from esnode.jobs.project.rules import Action
 from esnode.jobs.project.store import KeptFile, Store, digest_of, own_list_name, read_job_list
@@ -127,6 +134,12 @@ class _KeptProject:
         """Return the paths of files as the user knows them."""
         return [os.path.normpath(self.path_of(name)) for name in names]
 
+    def edited_live_files(self) -> list[str]:
+        """Return the paths of the watched files that are not kept, and have changed."""
+        digest = self.store.list_digest(os.path.basename(self.project.marker))
+        live = self.store.read_live_files(digest)
+        return self.shown(name for name in live if fingerprint(self.path_of(name)) != live[name])
+
     def settle(self, taken: Sequence[str]) -> None:
         """Save the list for the job's later starts, with the present version of some files."""
         files: dict[str, KeptFile] = dict(self.files)
@@ -166,6 +179,11 @@ def restore_files(
             report.notes.append(
                 f"warning: the list of the job's files cannot be stored ({error.strerror}), so a "
                 "later start may get other versions than this one"
+            )
+    if kept:
+        with contextlib.suppress(OSError):  # a start does not need the submission's own list
+            report.changed.extend(
+                [path for path in kept.edited_live_files() if path not in report.changed]
             )
     if report.changed:
         report.notes.append(

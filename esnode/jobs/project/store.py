@@ -9,7 +9,8 @@
 
 A list is a JSON object: `format` is 1, and `files` maps each path, relative to the job's folder, to
 the first three fields of `KeptFile`. `links` maps each path that leads through a symbolic link to
-its `link_target`. A list of 0.13.0 has no `links`.
+its `link_target`. In a submission's list, `live` maps some files that are not kept to their
+`files.fingerprint`. A list of 0.13.0 has neither `links` nor `live`.
 """
 
 import contextlib
@@ -120,9 +121,12 @@ class Store:
             os.unlink(path)
         raise StoreDamaged
 
-    def write_list(self, name: str, files: Mapping[str, KeptFile]) -> None:
+    def write_list(
+        self, name: str, files: Mapping[str, KeptFile], live: Mapping[str, str] | None = None
+    ) -> None:
         """Write a marker and its list, durably: without them, an edit would go unnoticed."""
-        content = json.dumps(_list_document(files), separators=(",", ":")).encode()
+        document = _list_document(files) | ({"live": live} if live else {})
+        content = json.dumps(document, separators=(",", ":")).encode()
         digest = digest_of(content)
         if not os.path.exists(path := f"{self.contents_folder}/{digest}"):
             _write(path, zlib.compress(content, 1), is_durable=True)
@@ -146,6 +150,13 @@ class Store:
         if not is_valid or len(files) > FILES_MAX:
             raise StoreDamaged
         return files
+
+    def read_live_files(self, digest: str) -> dict[str, str]:
+        """Return the fingerprint of each file that a list names without keeping it."""
+        try:
+            return dict(json.loads(self.content(digest)).get("live", {}).items())
+        except ValueError, AttributeError, RecursionError:
+            raise StoreDamaged from None
 
 
 def own_list_name(marker: str, job_id: str) -> str:

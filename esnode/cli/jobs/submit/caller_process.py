@@ -4,7 +4,12 @@ import contextlib
 import os
 
 from cluster.base import system
-from esnode.cli.jobs.submit.command_files import input_files, launch_code, script_texts
+from esnode.cli.jobs.submit.command_files import (
+    included_files,
+    input_files,
+    launch_code,
+    script_texts,
+)
 from esnode.cli.jobs.submit.kept_projects import CommandFiles
 from esnode.cli.jobs.submit.run_scripts import python_modules, run_scripts
 from esnode.cli.jobs.submit.submit_options import SubmitOptions
@@ -32,11 +37,13 @@ def add_caller_process(document: SpecDocument, options: SubmitOptions) -> Comman
     scripts: list[str] = []
     named: list[str] = []
     modules: list[str] = []
+    included: list[str] = []
     code = all_code = ""
     # In a private directory, only absolute names refer to existing files.
     with contextlib.suppress(OSError), contextlib.chdir(document.get("workdir", "/")):
         scripts = run_scripts(command)
         named = list(dict.fromkeys([*scripts, *input_files(command)]))
+        included = included_files(command)
         modules = [] if scripts else python_modules(command)
         code = launch_code(command)
         all_code = without_comments("\n".join(script_texts(command)))
@@ -55,7 +62,7 @@ def add_caller_process(document: SpecDocument, options: SubmitOptions) -> Comman
     contents = {path: data for path in compared if (data := read_small_file(path)) is not None}
     stored = [] if options.get("live_files") else scripts
     document["environment"] |= file_variables(contents, stored, document)
-    return CommandFiles(scripts, named, code, modules)
+    return CommandFiles(scripts, named, code, modules, included)
 
 
 def _umask() -> int:

@@ -6,7 +6,7 @@ Relative names are looked up in the current directory. A container's files are n
 import contextlib
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, pairwise
 
 from esnode.cli.jobs.submit.caller_directory import local_references, shell_scripts
@@ -14,6 +14,7 @@ from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_options import without_comments
 from esnode.jobs.model.script_arguments import code_with_arguments
 from esnode.jobs.process.runnable import local_scripts
+from esnode.jobs.project.shell_writes import written_paths
 
 _SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
 _OTHER_LANGUAGES = (".py", ".R", ".r", ".jl")
@@ -24,6 +25,11 @@ _BEFORE_AN_OUTPUT = re.compile(
     r">|tee|-o|(.*[_.-])?(out|output|save|log|results?|report)([_-]?(file|path|json|to))?"
 )
 _WORD = re.compile(r""">|[^\s\0"'`=,@;&|<>()]+""")
+_SOURCED = re.compile(r"(?<![^\s;&|({])(?:source|\.)[ \t]+([^\s;&|()<>]+)")
+_ARGUMENTS_FILE = re.compile(r"(?<!\S)@([^\s;&|()<>]+)")
+_UPLOAD = re.compile(r"\bcurl\b(?:\\\n|[^\n;&|])*")
+"""After `curl`, `@FILE` is usually a result that the job has just written."""
+_SUBSTITUTION = re.compile(r"\$\([^()]*\)|\$\{[^{}]*\}")
 _SCRIPT_CHARACTERS_MAX = 1_000_000
 _SCRIPTS_MAX = 16
 _NAMES_MAX = 100
@@ -62,12 +68,38 @@ def input_files(command: Sequence[str]) -> list[str]:
     paths += _input_names([part for word in command for part in word.lstrip("@").split("=")])
     for script, text in shell_code(command, with_unused=True).items():
         words = _WORD.findall(without_comments(text))
-        entered = [word for before, word in pairwise(words) if before == "cd"]
-        folders = (os.curdir, os.path.dirname(script), *entered[:_FOLDERS_MAX])
-        for name in islice(_input_names(words), _NAMES_MAX):
-            paths.append(os.path.expanduser(name))
-            relative = re.sub(r"^(\$[\w{}]+)?/", "", name)  # as in `$HERE/config.yaml`
-            paths += [os.path.join(os.path.expanduser(folder), relative) for folder in folders]
+        paths += _possible_paths(_input_names(words), script, words)
+    return _existing_files(paths)
+
+
+def included_files(command: Sequence[str]) -> list[str]:
+    """Return the absolute paths of the files that are sourced, or named as `@args.txt`.
+
+    Such a file is an input whatever its name, unless the shell code also writes it.
+    """
+    paths: list[str] = []
+    written: list[str] = []
+    for script, text in shell_code(command).items():
+        code = _SUBSTITUTION.sub("$_", re.sub("[\"']", "", without_comments(text)))
+        words = _WORD.findall(code)
+        names = [*_SOURCED.findall(code), *_ARGUMENTS_FILE.findall(_UPLOAD.sub("", code))]
+        paths += _possible_paths(names, script, words)
+        written += _possible_paths(written_paths(code), script, words)
+    outputs = set(map(os.path.abspath, written))
+    return [path for path in _existing_files(paths) if path not in outputs]
+
+
+def _possible_paths(names: Iterable[str], script: str, words: Sequence[str]) -> Iterator[str]:
+    """Yield each name as it is in each folder that the script with these words may be in."""
+    entered = [word for before, word in pairwise(words) if before == "cd"]
+    folders = (os.curdir, os.path.dirname(script), *entered[:_FOLDERS_MAX])
+    for name in islice((name for name in names if "\0" not in name), _NAMES_MAX):
+        yield os.path.expanduser(name)
+        relative = re.sub(r"^(\$[\w{}]+)?/", "", name)  # as in `$HERE/config.yaml`
+        yield from (os.path.join(os.path.expanduser(folder), relative) for folder in folders)
+
+
+def _existing_files(paths: Iterable[str]) -> list[str]:
     return list(filter(os.path.isfile, dict.fromkeys(map(os.path.abspath, paths))))
 
 

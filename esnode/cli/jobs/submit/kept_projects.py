@@ -38,6 +38,8 @@ class CommandFiles(NamedTuple):
     shell_code: str = ""
     modules: Sequence[str] = ()
     """As `python_modules` returns them, for a command without a script."""
+    included: Sequence[str] = ()
+    """The files that the command sources, or names as `@FILE`."""
 
 
 class Draft(NamedTuple):
@@ -121,12 +123,14 @@ class _StoredProject:
         scripts: set[str] = set()
         named: set[str] = set()
         modules: set[str] = set()
+        included: set[str] = set()
         for files in jobs:
+            included.update(files.included)
             scripts.update(files.scripts)
             named.update(files.named)
             modules.update(files.modules)
         try:
-            self._selection = select_files(folder, scripts, named, modules)
+            self._selection = select_files(folder, scripts, named, modules, included)
         except OSError as error:
             self._selection, self._problem = _NO_FILES, str(error.strerror)
 
@@ -186,7 +190,7 @@ class _StoredProject:
 
     def _record(self, has_files: bool) -> Recording | None:
         if has_files not in self._recordings:
-            selection = self._selection if has_files else self._selection._replace(files={})
+            selection = self._selection if has_files else self._selection.without_files()
             recording = None
             try:
                 recording = record(self._folder, selection, self._origin)

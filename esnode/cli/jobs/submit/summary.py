@@ -44,10 +44,12 @@ def _files(spec: JobSpec, document: JobDocument) -> str:
     files_count = project.files_count if project else 0
     if document.get("files_warning") or not (files_count or caller.scripts):
         return "reads its files as they are when it runs"
+    scripts = "script" if len(caller.scripts) == 1 else "scripts"
     if not project or not files_count:
-        scripts = "script" if len(caller.scripts) == 1 else "scripts"
         return f"reads its files as they are when it runs, except its {scripts}"
     present = "takes its files as they are at its first start"
+    if caller.scripts:  # a start never takes an edited script; see `rules.action_for`
+        present += f", except its {scripts}"
     if project.has_predecessors:
         return f"{present}, because it waits for other jobs"
     if document.get("is_agent_root") is False:

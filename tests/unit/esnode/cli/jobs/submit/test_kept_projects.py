@@ -14,6 +14,7 @@ from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.project import project_of
 from esnode.jobs.model.spec_parser import spec_of
 from esnode.jobs.process.runnable import needed_marker
+from esnode.jobs.project.start import SubmittedFiles, restore_files
 from esnode.jobs.project.store import read_job_list
 from tests.support.builders.projects import commit_all, write_files
 
@@ -99,6 +100,51 @@ def test_a_tracked_module_outside_the_jobs_directory_keeps_the_project(
     repository, command, is_kept
 ):
     assert ("config.yaml" in kept(repository, *command.split())) is is_kept
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [
+        ("source settings", {"settings"}),
+        ('[ -f settings ] && . "$(dirname "$0")/settings"', {"settings"}),
+        ('source "${HERE}/settings"', {"settings"}),
+        ("python train.py @args.txt", {"args.txt"}),
+        ("python train.py @untracked", set()),
+        # A later job must get the present version of a file that jobs write.
+        ("python train.py --count=counter settings args.txt", set()),
+        ("echo LR=$1 >settings; source settings", set()),
+        ("python train.py && curl -d @counter $URL", set()),
+    ],
+)
+@pytest.mark.parametrize("is_script", [False, True])
+def test_a_tracked_file_that_is_sourced_or_named_after_an_at_sign_is_kept(
+    tmp_path, code, expected, is_script
+):
+    tracked = dict.fromkeys(["train.py", "settings", "args.txt", "counter"], "")
+    code += "\npython train.py"
+    write_files(tmp_path, tracked | {"run.sh": code})
+    commit_all(tmp_path)
+    write_files(tmp_path, {"untracked": ""})
+
+    names = kept(tmp_path, *(("bash", "run.sh") if is_script else ("bash", "-c", code)))
+
+    assert names == {"train.py", "run.sh", *expected}
+
+
+def test_a_start_names_the_edited_files_that_are_not_kept(tmp_path):
+    edited = ["prompt.txt", "data/large.csv", "untracked.txt"]
+    tracked = {"train.py": "", "prompt.txt": "a", "same.txt": "a", "data/large.csv": "a" * 10**5}
+    write_files(tmp_path, tracked)
+    commit_all(tmp_path)
+    write_files(tmp_path, {"untracked.txt": "a", "output.txt": "a"})
+    caller = caller_process(dict(submit(tmp_path, *TRAIN, "@untracked.txt").environment))
+    submitted = SubmittedFiles("job", caller.files, caller.scripts, caller.project)
+    write_files(tmp_path, dict.fromkeys([*edited, "output.txt"], "b") | {"same.txt": "a"})
+
+    report = restore_files(submitted, SimpleNamespace(is_root=True))
+
+    assert sorted(report.changed) == sorted(str(tmp_path / name) for name in edited)
+    assert "prompt.txt" in report.notes[-1]
 
 
 def test_an_empty_git_folder_above_is_no_repository(tmp_path):
@@ -237,7 +283,7 @@ def test_a_model_server_starts_without_a_tracked_file(repository):
 
 
 PRESENT = "reads its files as they are when it runs"
-FIRST_START = "takes its files as they are at its first start, because"
+FIRST_START = "takes its files as they are at its first start, except its script, because"
 
 
 @pytest.mark.parametrize(
