@@ -35,10 +35,12 @@ from esnode.jobs.process.shell_hold import (
     is_crash,
     make_room_for_output,
     plan_hold,
+    running_launcher_note,
     wait_until_suspended,
 )
 from esnode.jobs.process.signal_handlers import JobProcess, flatten, process_tree, recipients
 from esnode.jobs.process.training_hook import is_in_loop, progress_of
+from esnode.jobs.supervisor.requests import STOP_NOTE_FILE
 
 REQUEST_FILE = "checkpoint-request.json"
 STARTUP_SECONDS = 5.0
@@ -307,7 +309,18 @@ class Checkpointer:
             ),
             tree,
         )
+        self._note_running_launchers(tree, [pid for pid, _ in targets], number)
         self._send(targets, number)
+
+    def _note_running_launchers(
+        self, tree: Sequence[JobProcess], saver_pids: Sequence[int], number: int
+    ) -> None:
+        """Leave the note to the supervisor, which alone writes the job's log."""
+        hold = self._request.hold if self._request else None
+        if text := running_launcher_note(tree, saver_pids, hold, number):
+            note = {"run": [self._job.epoch, self._job.attempt], "text": text}
+            with contextlib.suppress(CredentialsError):  # a full state disk must not prevent a save
+                replace_file(self._folder / STOP_NOTE_FILE, msgspec.json.encode(note))
 
     def _tree(self, state: launch.SupervisorState | None) -> tuple[JobProcess, ...]:
         if state is None or not _is_running(state):

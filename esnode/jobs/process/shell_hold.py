@@ -80,6 +80,15 @@ def plan_hold(
     )
 
 
+def running_launcher_note(
+    tree: Sequence[JobProcess], saver_pids: Collection[int], hold: ShellHold | None, number: int
+) -> str:
+    """Return a line for the job's log if the hold leaves a launcher running above these savers."""
+    roles = ProcessRoles([process.pid for process in flatten(tree)], EnvironmentReader())
+    suspended = {pid for pid, _ in hold.shells} if hold else set()
+    return shell_suspension.running_launcher_note(roles, saver_pids, suspended, number)
+
+
 def _ancestors(tree: Sequence[JobProcess], saver_pids: Collection[int]) -> Iterator[JobProcess]:
     for process in tree:
         has_saver_below = any(below.pid in saver_pids for below in flatten(process.children))

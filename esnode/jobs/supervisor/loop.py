@@ -429,8 +429,15 @@ class JobSupervisor:
             further = self.find_by_environment(near)
             self._note_abandoned(further)
             self._sequence.begin({pid: further[pid] for pid in further if pid in earlier_pids})
+            is_stop = self.attempt.reason is not Reason.EXITED  # else these are only leftovers
+            self._log_launcher_note(self._sequence.launcher_note if is_stop else "")
         self._release_helpers_at = monotonic_seconds() + _HELPERS_GRACE_RATIO * self.grace_seconds
         self._set_timer(self.grace_seconds)
+
+    def _log_launcher_note(self, own_note: str = "") -> None:
+        """Name a launcher that ran on during a save, for the agent's request or this stop."""
+        if note := requests.take_stop_note(self.launch) or own_note:
+            self.output.write(f"esnode: {note}\n".encode(errors="replace"))
 
     def _stop_order(self, processes: ProcessSet) -> StopOrder:
         return order_in_job(ProcessRoles(processes, self.environments), self.stop_signal)
@@ -562,6 +569,7 @@ class JobSupervisor:
             has_oom_kill = has_oom_kill or self._container_memory.has_oom_kill
         abandoned = describe_abandoned(list(self._abandoned.values()))
         self.state.update({"has_oom_kill": has_oom_kill, "abandoned": abandoned})
+        self._log_launcher_note()
         if has_oom_kill:
             self.output.write(f"esnode: {OOM_WARNING}\n".encode())
         if abandoned:

@@ -9,6 +9,8 @@ import os
 from esnode.jobs.supervisor.launch_file import Launch
 
 TIME_LIMIT_FILE = "time-limit.json"
+STOP_NOTE_FILE = "stop-note.json"
+"""A line for the job's log, about a checkpoint request that only the agent knows of."""
 SESSIONS_FOLDER = "sessions"
 """Has a folder for each `job exec`. Until the supervisor takes one, its name ends in a suffix."""
 WITH_TERMINAL = ".terminal"
@@ -28,6 +30,17 @@ def stop_after_seconds(launch: Launch) -> float | None:
         pass  # the last known limit stays
     seconds = launch["stop"].get("after_seconds")
     return None if seconds is None else float(seconds)
+
+
+def take_stop_note(launch: Launch) -> str:
+    """Return the agent's line for this attempt's log; empty if there is none."""
+    try:
+        with open(STOP_NOTE_FILE, encoding="utf-8") as file:
+            note = json.load(file)
+        os.unlink(STOP_NOTE_FILE)
+        return str(note["text"]) if note["run"] == [launch["epoch"], launch["attempt"]] else ""
+    except OSError, ValueError, KeyError, TypeError:
+        return ""
 
 
 def take_session() -> tuple[str, bool] | None:

@@ -438,6 +438,7 @@ def test_long_save_is_awaited_after_the_script_has_exited(tmp_path):
         assert process.stdout.read() == "saving\nsaved\n"
 
 
+NOT_SUSPENDED = "was not suspended at the stop"
 PLAIN_LAUNCHERS = {
     "run": PYTHON_LAUNCHERS["run"],
     "stream": PYTHON_LAUNCHERS["stream"],
@@ -450,6 +451,9 @@ import multiprocessing
 code = "import sys; sys.argv[1] = sys.argv[4]" + sys.argv[3]
 child = multiprocessing.get_context("fork").Process(target=exec, args=(code, {}))
 child.start(); child.join()""",
+    "asyncio": """import asyncio
+async def train(): await (await asyncio.create_subprocess_exec(*sys.argv[1:])).wait()
+asyncio.run(train())""",
 }
 
 
@@ -468,7 +472,27 @@ def test_launcher_waits_for_a_program_with_its_own_handler_in_a_job(jobs, name, 
 
     assert jobs.wait_for_end(job).end == "stopped"
     assert "published" not in jobs.output(job)
+    assert NOT_SUSPENDED not in jobs.output(job)
     assert jobs.path(job, "work/out/last.pt").exists()
+
+
+@pytest.mark.parametrize("style", ["signal", "terminate"])
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "import socket; server = socket.create_server(('127.0.0.1', 0))",
+        "signal.signal(signal.SIGTERM, lambda *_: None)",
+    ],
+)
+def test_log_names_a_launcher_that_keeps_running(jobs, style, reason):
+    launcher = python(f"{reason}; subprocess.run(sys.argv[1:])")
+    job = start(jobs, f"exec {launcher}", style)
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    jobs.wait_for_end(job)
+    assert jobs.output(job).count(NOT_SUSPENDED) == 1
 
 
 @pytest.mark.parametrize(("style", "number"), [*STYLES, ("hook", signal.SIGTERM)])
@@ -502,6 +526,14 @@ subprocess.Popen(program)
 server.accept()[0].send(b"x")""",
         'socket.create_connection(("127.0.0.1", int(os.environ["PORT"]))).recv(1)',
     ),
+    "pair of sockets": (
+        """import socket
+own, shared = socket.socketpair()
+os.environ["SOCKET"] = str(shared.fileno())
+subprocess.Popen(program, pass_fds=[shared.fileno()])
+own.recv(1); own.send(b"x")""",
+        'shared = int(os.environ["SOCKET"]); os.write(shared, b"?"); os.read(shared, 1)',
+    ),
     "input": (
         """child = subprocess.Popen(program, stdin=-1)
 while not os.path.exists("asked"): time.sleep(0.02)
@@ -531,7 +563,7 @@ def serving(name):
 
 
 @pytest.mark.parametrize("where", STOPPERS)
-@pytest.mark.parametrize("name", ["listening socket", "input", "terminal"])
+@pytest.mark.parametrize("name", ["listening socket", "pair of sockets", "input", "terminal"])
 def test_launcher_that_may_serve_the_save_keeps_running(tmp_path, where, name):
     STOPPERS[where](tmp_path, serving(name))
 

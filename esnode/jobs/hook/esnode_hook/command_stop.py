@@ -11,7 +11,7 @@ import signal
 import time
 from typing import TYPE_CHECKING
 
-from . import bash_startup, bash_traps, process_tree, shell_suspension
+from . import bash_startup, bash_traps, messages, process_tree, shell_suspension
 from .process_environments import EnvironmentReader
 from .process_roles import ProcessRoles, is_log_filter
 from .stop_order import order_in_job, order_under_scheduler
@@ -63,6 +63,8 @@ class CommandStop:
         bash_startup.set_stop_signal(self._folder, number)
         self.sequence.begin({pid: ticks for pid, ticks in processes.items() if pid not in in_trap})
         shell_suspension.make_room_for_output(roles, self.sequence.suspended)
+        if note := self.sequence.launcher_note:
+            messages.log(note)
         self.is_command_saver = self._command in self.sequence.savers
         is_deferred = self._command in self.sequence.deferred
         self.hides_stop = is_deferred and not roles.passes_exit_code_on(self._command, number)

@@ -125,6 +125,10 @@ class ProcessRoles:
             if process.parent in self._children:
                 self._children[process.parent].append(pid)
 
+    def name(self, pid: int) -> str:
+        """Return the kernel's name for the process."""
+        return self._processes[pid].name
+
     def is_shell(self, pid: int) -> bool:
         """Whether the process is a shell."""
         return pid in self._processes and self._processes[pid].is_shell
@@ -222,7 +226,7 @@ class ProcessRoles:
 
         A fork inherits them. A spawned child imports its parent's script, but may be a rank.
         """
-        return is_fork(pid) or (self._helpers.get(pid) == SPAWNED and not _is_rank(pid))
+        return is_fork(pid) or (self._helpers.get(pid) == SPAWNED and not is_rank(pid))
 
     def is_python_child(self, pid: int) -> bool:
         """Whether `multiprocessing` may have started the process, by any of its methods."""
@@ -307,7 +311,7 @@ class ProcessRoles:
 
         /proc does not show the rank that it has given itself, except in the children that follow.
         """
-        if _is_rank(pid):
+        if is_rank(pid):
             return False
         programs = [child for child in children if not self.is_copy(child)]
         answers, _ = self._environments.read([pid, *programs])
@@ -332,7 +336,7 @@ def is_saved_training(pid: int) -> bool:
     return _name(pid) == SAVED_TRAINING_NAME
 
 
-def _is_rank(pid: int) -> bool:
+def is_rank(pid: int) -> bool:
     """Return whether a process has joined a process group of `torch.distributed`."""
     try:
         threads = os.listdir(f"/proc/{pid}/task")

@@ -17,9 +17,11 @@ import contextlib
 import os
 import signal
 import stat
+import struct
 from typing import TYPE_CHECKING
 
 from .bash_traps import would_see_success
+from .process_roles import is_rank
 from .process_tree import parent_of
 
 if TYPE_CHECKING:
@@ -35,6 +37,17 @@ _STANDARD_STREAMS = ("0", "1", "2")
 _TERMINAL_MASTERS = ("/dev/ptmx", "/dev/pts/ptmx")
 _CONNECTIONS = ("socket:", "/dev/pts/", "/dev/tty")
 """How the names of sockets and terminals begin in /proc/PID/fd."""
+# Source: sock_diag(7), linux/netlink.h and linux/unix_diag.h.
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_NLM_F_REQUEST = 1
+_UDIAG_SHOW_PEER = 4
+_UNIX_DIAG_PEER = 2
+_ANY = 0xFFFFFFFF
+_PEER_REQUEST = struct.Struct("=IHH8x B3xIIIII")
+"""Size, type and flags; then family, states, inode, what to show, and the two words of a cookie."""
+_PEER_ANSWER = struct.Struct("=4xH10x 16x 2xHI")
+"""The message's type; then the kind and the value of its first attribute."""
 
 
 def shells_for_request(
@@ -94,7 +107,36 @@ def _may_serve_save(
         return False
     is_prepared = roles.handles(wrapper, stop_signal) or roles.ignores(wrapper, stop_signal)
     # `torchrun` serves the store through which its ranks agree.
-    return is_prepared or roles.is_launcher(wrapper) or _has_own_connection(wrapper)
+    if is_prepared or roles.is_launcher(wrapper):
+        return True
+    return _has_own_connection(wrapper, {*savers, *roles.below(wrapper)})
+
+
+def running_launcher_note(
+    roles: ProcessRoles, savers: Iterable[int], suspended: Collection[int], number: int
+) -> str:
+    """Return a line for the job's log if a launcher can see its program exit after a save.
+
+    `torchrun` and its like run nothing after their program, and a rank is no launcher.
+    """
+    programs = [
+        pid
+        for pid in savers
+        if roles.handles(pid, number) and not (roles.catches_everything(pid) or roles.is_copy(pid))
+    ]
+    names = [
+        f"{roles.name(pid)} (pid {pid})"
+        for pid in dict.fromkeys(above for program in programs for above in roles.above(program))
+        if pid not in suspended
+        and not (roles.runs_next_command(pid) or roles.is_launcher(pid) or is_rank(pid))
+    ]
+    if not names:
+        return ""
+    return (
+        f"warning: the launcher {', '.join(names)} was not suspended at the stop, because the save "
+        "may need it. Unless it checks its program's exit code, it may take the stopped training "
+        "for a finished one"
+    )
 
 
 def suspend(shells: ProcessSet, send: Callable[[ProcessSet, int], None]) -> None:
@@ -140,8 +182,11 @@ def _feeds(roles: ProcessRoles, wrapper: int, saver: int) -> bool:
     return pipes_count > has_sentinel
 
 
-def _has_own_connection(pid: int) -> bool:
-    """Return whether a process may hold a socket or a terminal that it did not inherit."""
+def _has_own_connection(pid: int, below: Iterable[int]) -> bool:
+    """Return whether a process may hold a socket or a terminal that it did not inherit.
+
+    A pair of sockets that no process `below` shares connects nothing. `asyncio` has such a pair.
+    """
     try:
         files = _open_files(pid)
     except OSError:  # a setuid program
@@ -150,10 +195,39 @@ def _has_own_connection(pid: int) -> bool:
     with contextlib.suppress(OSError):
         inherited.update(_open_files(parent_of(pid)).values())
     # All masters have one name, so the parent's says nothing about this one.
-    return any(
-        target in _TERMINAL_MASTERS or (target.startswith(_CONNECTIONS) and target not in inherited)
-        for target in files.values()
-    )
+    if any(target in _TERMINAL_MASTERS for target in files.values()):
+        return True
+    own = {target for target in files.values() if target.startswith(_CONNECTIONS)} - inherited
+    if not own:
+        return False
+    if any(_peer_of(target) not in own for target in own):
+        return True
+    try:
+        return any(own.intersection(_open_files(other).values()) for other in below)
+    except OSError:
+        return True
+
+
+def _peer_of(target: str) -> str | None:
+    """Return the name of a Unix socket's other end; None for any other file, and if unknown."""
+    import socket  # imported late: it would slow the start of every process with the hook
+
+    if not target.startswith("socket:["):
+        return None
+    inode = int(target[len("socket:[") : -1])
+    header = _PEER_REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST
+    try:
+        request = _PEER_REQUEST.pack(
+            *header, socket.AF_UNIX, _ANY, inode, _UDIAG_SHOW_PEER, _ANY, _ANY
+        )
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
+            kernel.send(request)  # the kernel answers within this call
+            answer = kernel.recv(4096, socket.MSG_DONTWAIT)
+        kind, attribute, peer = _PEER_ANSWER.unpack_from(answer)
+    except (OSError, struct.error):
+        return None
+    is_peer = (kind, attribute) == (_SOCK_DIAG_BY_FAMILY, _UNIX_DIAG_PEER)
+    return f"socket:[{peer}]" if is_peer else None
 
 
 def _open_files(pid: int) -> dict[str, str]:

@@ -54,6 +54,8 @@ class StopSequence:
         """The processes that must get SIGKILL. One that is exiting may no longer show why."""
         self.has_killed_launcher = False
         """A launcher got SIGKILL in place of the signal, so a wrapper may pass on that code."""
+        self.launcher_note = ""
+        """A line for the job's log, if a launcher keeps running while its program saves."""
 
     @property
     def is_pending(self) -> bool:
@@ -119,6 +121,9 @@ class StopSequence:
         self.suspended |= suspended.keys()
         self._launchers |= {pid for pid in suspended if not roles.runs_next_command(pid)}
         shell_suspension.suspend(suspended, self._send)
+        self.launcher_note = self.launcher_note or shell_suspension.running_launcher_note(
+            roles, roles.savers(self.number), self.suspended, self.number
+        )
         self._signal(self._among(processes.keys() - order.awaited.keys()), roles)
 
     def _signal(self, processes: ProcessSet, roles: ProcessRoles) -> None:
