@@ -245,6 +245,7 @@ def describe_job(view: JobView) -> JobDocument:
         "directory": None,
         "changed_files": None,
         "submitted_commit": project.commit if project and project.commit else None,
+        "files_kept_since": None,
         "is_agent_root": None,
         "conflicts": None,
         "files_warning": None,

@@ -1,6 +1,7 @@
 """Decides which version of its files a resumed job gets, and says where a job cannot keep them."""
 
-from typing import NamedTuple
+import os
+from typing import Literal, NamedTuple
 
 import trio
 
@@ -59,6 +60,16 @@ class FileKeeper:
             f"them ({self._mount_problem}). Until the job has ended, an edit of its script holds "
             "it, and any other edit reaches it."
         )
+
+    async def kept_since(self, spec: JobSpec) -> Literal["submission", "first_start", "never"]:
+        """Return which version of its project's files a job starts with on this node."""
+        caller = caller_process(dict(spec.environment))
+        project = project_of(caller.project)
+        if not (project and project.keeps_files(caller.files)):
+            return "never"
+        if await self.submission_warning(spec):
+            return "never"
+        return "first_start" if project.has_predecessors or os.geteuid() != 0 else "submission"
 
     async def for_resume(self, job: Job, *, may_restart: bool, batch: str) -> PresentFiles:
         """Record a job's files anew. The resumes of one `batch` record each project only once.

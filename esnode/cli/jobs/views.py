@@ -56,6 +56,12 @@ HEADER = tuple(column.name for column in JOB_COLUMNS)
 RIGHT = (4, 5)
 """Right-aligned columns."""
 
+_KEPT_FILES = {
+    "submission": "code and configuration are kept as submitted",
+    "first_start": "code and configuration are kept as they are at the job's first start",
+    "never": "the project is not kept, so an edit can reach the job",
+}
+
 
 def _kilojoules(joules: float | None) -> str:
     return UNKNOWN if joules is None else number(joules / 1000, " kJ", 1)
@@ -343,6 +349,8 @@ def job_facts(job: ShownJob) -> list[tuple[str, str]]:
             facts.append(("account", account))
         if spec.get("notify"):
             facts.append(("notify", "the operator's webhooks get a message when the job ends"))
+    if kept := _KEPT_FILES.get(job.get("files_kept_since") or ""):
+        facts.append(("files", kept))
     if commit := job.get("submitted_commit"):
         facts.append(("commit", f"{commit} (checked out when the job's files were submitted)"))
     for path in job.get("changed_files") or ():

@@ -341,7 +341,8 @@ def _mount_kept_files(
         report.checksums[path] = checksum_of(content)
     if names:
         paths = some_paths(kept.shown(names))
-        report.notes.append(f"the job gets the submitted version, read-only, of {paths}")
+        advice = "If a write fails with `Read-only file system`, submit with --live-files"
+        report.notes.append(f"the job gets the submitted version, read-only, of {paths}. {advice}")
 
 
 def _restore_script(submitted: SubmittedFiles, path: str, mounter: Mounter) -> str:

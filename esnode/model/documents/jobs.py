@@ -183,6 +183,8 @@ class JobDocument(JobSummary):
     """
     submitted_commit: NotRequired[str | None]
     """The git commit that was checked out when the job's files were stored; null if unknown."""
+    files_kept_since: NotRequired[Literal["submission", "first_start", "never"] | None]
+    """Which version of its project's files the job starts with; null except in answer to `GET`."""
     is_agent_root: NotRequired[bool | None]
     """If not, a job starts with the present files. Null except in answer to a submission."""
     files_warning: NotRequired[str | None]

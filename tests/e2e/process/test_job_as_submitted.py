@@ -63,7 +63,10 @@ def test_a_script_that_is_edited_while_its_job_waits_runs_as_submitted(user, tmp
     (tmp_path / "go").touch()
 
     note, *_, output = user.final_log(first, node).splitlines()
-    assert note == f"esnode: the job gets the submitted version, read-only, of '{script}'"
+    assert note == (
+        f"esnode: the job gets the submitted version, read-only, of '{script}'. If a write fails "
+        "with `Read-only file system`, submit with --live-files"
+    )
     assert output == f"{script} 11 0.1 0.1"
     assert user.final_log(second, node) == f"{script} 12 0.01 0.01\n"
     assert json.loads(user.job("show", "--json", first).stdout)["changed_files"] == []

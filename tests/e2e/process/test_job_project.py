@@ -124,6 +124,7 @@ def test_a_held_job_takes_and_names_the_present_files_if_the_file_is_not_back(us
     commit_all(tmp_path)
     user.wait_for(job, "stopped")
     assert shown(user, job)["submitted_commit"] == git(tmp_path, "rev-parse", "HEAD~")
+    assert "code and configuration are kept as submitted" in user.job("show", job).stdout
 
     done = user.job("resume", job)
 

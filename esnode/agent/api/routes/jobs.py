@@ -161,6 +161,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         document["are_files_deleted"] = await files.are_deleted(job)
         document["directory"] = await files.directory(job)
         document["changed_files"] = await files.changed(job)
+        document["files_kept_since"] = await keeper.kept_since(job.spec) if job.spec else None
         return document
 
     @app.serve(STOP_JOB)

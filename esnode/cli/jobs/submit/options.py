@@ -263,8 +263,7 @@ def _log_path(path: str, document: SpecDocument, *, is_local: bool) -> str:
     folder = os.path.dirname(absolute)
     if os.path.isdir(absolute):
         fail(f"--log: {path!r} is a directory. Name a file, such as %x-%j.log.", code=EXIT_USAGE)
-    if not os.path.isdir(folder):
-        fail(f"--log: {folder!r} is not a directory. Create it first.", code=EXIT_USAGE)
+    _require_directory("--log", folder)
     if not os.access(absolute if os.path.exists(absolute) else folder, os.W_OK):
         fail(f"--log: you cannot write {absolute!r}. Name another file.", code=EXIT_USAGE)
     return absolute
@@ -277,9 +276,19 @@ def _workdir(path: str, *, is_local: bool) -> str:
             fail(f"--workdir: {path!r} is relative; {advice}", code=EXIT_USAGE)
         return os.path.normpath(path)
     absolute = os.path.abspath(os.path.expanduser(path))
-    if not path or not os.path.isdir(absolute):
-        fail(f"--workdir: {path!r} is not a directory. Create it first.", code=EXIT_USAGE)
+    _require_directory("--workdir", path)
     return absolute
+
+
+def _require_directory(option: str, path: str) -> None:
+    try:
+        # The final dot needs the permission to enter the directory.
+        os.stat(path and f"{os.path.abspath(os.path.expanduser(path))}/{os.curdir}")
+    except PermissionError:
+        advice = "Check its permissions, and those of the folders above it"
+        fail(f"{option}: you may not enter {path!r}. {advice}.", code=EXIT_USAGE)
+    except OSError, ValueError:
+        fail(f"{option}: {path!r} is not a directory. Create it first.", code=EXIT_USAGE)
 
 
 def refuse_certain_failures(document: SpecDocument, *, is_local: bool) -> None:

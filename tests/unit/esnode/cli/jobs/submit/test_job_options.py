@@ -213,7 +213,31 @@ def test_an_exported_function_is_passed_unless_it_holds_a_secret(
     assert with_real_names(dict(spec("true", env=(name,)).environment))[name] == value
 
 
-@given(st.dictionaries(st.text(), st.just("")))
+@pytest.mark.parametrize("option", [{"workdir": "/closed"}, {"log_path": "/closed/job.log"}])
+def test_a_directory_without_permission_is_not_called_missing(option, monkeypatch, capsys):
+    real_stat = os.stat
+
+    def stat(path, **options):  # root may enter any directory
+        if str(path).startswith("/closed/"):
+            raise PermissionError
+        return real_stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", stat)
+
+    with pytest.raises(SystemExit):
+        spec("true", **option)
+
+    assert "you may not enter '/closed'" in capsys.readouterr().err
+
+
+def test_an_encoded_name_is_not_encoded_again():
+    """A job file may be the spec that `job show --json` has printed."""
+    encoded = with_encoded_names({"BASH_FUNC_module%%": ""})
+
+    assert with_encoded_names(encoded) == encoded
+
+
+@given(st.dictionaries(st.text().filter(lambda name: "_FOR_ESNODE" not in name), st.just("")))
 def test_any_name_of_a_variable_survives_its_encoding(variables):
     assert with_real_names(with_encoded_names(variables)) == variables
 
