@@ -70,6 +70,8 @@ class HighestDraw(TypedDict):
     partial_minutes: int
     """How many of the recorded minutes lack some node's draw."""
     over_minutes: int
+    recorded_until_ms: NotRequired[int]
+    """The end of the last recorded minute. The counts say nothing about the time since."""
     maximum: NotRequired[MaximumDraw]
     """The sample with the most watts. It is another sample only if the bound has changed."""
 

@@ -215,6 +215,9 @@ class DomainStatus(TypedDict):
     stranded_watts: int | None
     absent_nodes: NotRequired[list[str]]
     """The members that do not report, and may hold the stranded watts."""
+    withheld_watts: NotRequired[int]
+    """The stranded watts that the other members would get and use if the absent ones reported
+    again, with their last demand."""
     alarms: list[str]
     slots: list[SlotStatus]
     pending_changes: list[PendingChange]

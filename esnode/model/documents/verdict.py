@@ -41,7 +41,8 @@ class VerdictCause(TypedDict):
     """A fault that leaves the rack's jobs less power than its budgets have."""
 
     kind: str
-    """`absent_nodes` if silent nodes hold watts; `faulty_nodes` if nodes do not keep a cap;
+    """`absent_nodes` if silent nodes hold watts that the others would otherwise get;
+    `faulty_nodes` if nodes do not keep a cap;
     `disk_errors` if nodes cannot persist a trade.
     """
     domain: str

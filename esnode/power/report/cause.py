@@ -14,10 +14,15 @@ NOTABLE_RATIO = 0.03
 
 
 def absence_cause(
-    domain_id: str, budget_watts: int, reserved_watts: int | None, nodes: Sequence[str]
+    domain_id: str,
+    budget_watts: int,
+    nodes: Sequence[str],
+    *,
+    reserved_watts: int | None,
+    withheld_watts: int,
 ) -> VerdictCause | None:
-    """Return a domain's silent members, if the watts that stay reserved for them matter."""
-    if not nodes or (reserved_watts or 0) <= NOTABLE_RATIO * budget_watts:
+    """Return a domain's silent members, if their silence costs the other members notable power."""
+    if not nodes or withheld_watts <= NOTABLE_RATIO * budget_watts:
         return None
     return {
         "kind": "absent_nodes",
@@ -32,9 +37,12 @@ def cause_in(domain: DomainStatus) -> VerdictCause | None:
     if domain.get("is_shadow"):
         return None
     # Floors are not counted, because they stay reserved after a recovery.
-    absent = domain.get("absent_nodes", [])
     if cause := absence_cause(
-        domain["currency"], domain["budget_watts"], domain["stranded_watts"], absent
+        domain["currency"],
+        domain["budget_watts"],
+        domain.get("absent_nodes", []),
+        reserved_watts=domain["stranded_watts"],
+        withheld_watts=domain.get("withheld_watts", 0),
     ):
         return cause
     trading = _overridden_nodes(domain) if not domain.get("peak_watts") else ()

@@ -51,6 +51,7 @@ from esnode.power.report.domain.unused_watts import (
     stranded_watts,
     unclaimed_domain_watts,
     usable_domain_watts,
+    withheld_watts,
 )
 from esnode.power.report.draw import domain_draw, is_fresh
 from esnode.power.report.fallback import describe_fallback, withdraw_if_unwatched
@@ -206,6 +207,8 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
     }
 
     # Add the optional parts. The limits and the verdict are derived from the document so far.
+    if document["absent_nodes"]:
+        document["withheld_watts"] = withheld_watts(status, config)
     document["is_binding"] = is_domain_binding(status, config)
     if is_own_rack:
         unmet = domain_conditions(status, config)

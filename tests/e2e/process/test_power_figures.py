@@ -201,5 +201,6 @@ def test_every_view_has_one_draw_headroom_and_slowdown(tmp_path):
             why="the node is silent",
         )
         silent = compare_views(rack, power_code=0, cluster_code=1, reporting=(BUSY,))
-        assert f"while {IDLE} is not reporting and holds" in " ".join(silent["status"].split())
+        # The job was just as slow while that node reported.
+        assert "by the power budget" in " ".join(silent["status"].split())
         assert f"Rack r01 is protected, but {IDLE} is not reporting" in silent["page"]

@@ -58,6 +58,7 @@ def _highest(
         "recorded_minutes": len(times),
         "partial_minutes": sum(at_ms in partial for at_ms in times),
         "over_minutes": sum(0 < bounds[at_ms] < draws[at_ms] for at_ms in times),
+        "recorded_until_ms": times[-1],
         "maximum": _maximum(times, {**draws, **higher_draws}, bounds, values),
     }
 
@@ -107,6 +108,8 @@ def merge(records: Iterable[HighestDraw]) -> list[HighestDraw]:
         highest["recorded_minutes"] = longest["recorded_minutes"]
         highest["partial_minutes"] = longest["partial_minutes"]
         highest["over_minutes"] = max(one["over_minutes"] for one in group)
+        if ends_ms := [one["recorded_until_ms"] for one in group if "recorded_until_ms" in one]:
+            highest["recorded_until_ms"] = max(ends_ms)
         highest["maximum"] = max(
             map(maximum_of, group), key=lambda one: (one["draw_watts"], one["is_draw_complete"])
         )

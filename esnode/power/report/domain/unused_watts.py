@@ -4,9 +4,10 @@ from collections.abc import Iterator
 
 from cluster.base.ids import NodeId
 from cluster.power.domain_ids import is_rack_domain
+from cluster.power.fair_share import target
 from cluster.power.ledger.domain_config import DomainConfig
 from cluster.power.ledger.nesting import contained_racks
-from cluster.power.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
+from cluster.power.rebalancing import ROW_ALIVE_SECONDS, bounded_demand, deadband_watts
 from cluster.power.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.model.documents.verdict import VerdictCause
 from esnode.power.report.cause import absence_cause
@@ -69,6 +70,44 @@ def stranded_watts(status: PowerStatus, config: DomainConfig) -> int | None:
     return watts
 
 
+def withheld_watts(status: PowerStatus, config: DomainConfig) -> int:
+    """Return how much more the reporting members would get and use, if the others reported again.
+
+    A silent member counts at its last demand. Watts that it would also hold as a reporting member
+    slow other jobs because the budget is small, and not because the member is silent.
+    """
+    status = scoped_to(status, config)
+    absent = list(_absent_members(status, config))
+    if not absent or not (reserved_watts := stranded_watts(status, config)):
+        return 0
+    reports = list(live_reports(status, config.domain_id))
+    trading = [row for row in reports if not row.demand.is_fixed]
+    if not trading:
+        return 0
+    last_reports = [fact.row for node in absent if (fact := account_of(status, config, node))]
+    share_value = value_of_shares(status, config)
+    demands = {
+        row.node_id: bounded_demand(row.demand, share_value, len(config.holders))
+        for row in (*last_reports, *trading)
+        if not row.demand.is_fixed
+    }
+    frozen_shares = sum(row.shares for row in reports if row.demand.is_fixed)
+    targets = target(max(0, SHARES_TOTAL - frozen_shares), demands, share_value)
+    due_watts = sum(
+        min(
+            watts_of(targets[row.node_id], share_value),
+            row.demand.demand_watts,
+            row.demand.maximum_watts,
+        )
+        for row in trading
+    )
+    # The reserved watts include what the others give up for a member that has missed a cut.
+    unreserved_watts = config.version.watts - reserved_watts
+    held_watts = unreserved_watts * share_value // max(1, config.version.watts)
+    held_watts -= watts_of(frozen_shares, share_value)
+    return max(0, min(reserved_watts, due_watts - held_watts))
+
+
 def _absent_members(status: PowerStatus, config: DomainConfig) -> Iterator[NodeId]:
     """Yield the members whose agents are silent."""
     for node_id in config.holders:
@@ -129,9 +168,13 @@ def cause_above(status: PowerStatus) -> VerdictCause | None:
         ):
             continue
         scoped = scoped_to(status, config)
-        watts = stranded_watts(scoped, config)
-        absent = absent_names(scoped, config)
-        cause = absence_cause(config.domain_id, config.budget_watts, watts, absent)
+        cause = absence_cause(
+            config.domain_id,
+            config.budget_watts,
+            absent_names(scoped, config),
+            reserved_watts=stranded_watts(scoped, config),
+            withheld_watts=withheld_watts(scoped, config),
+        )
         if cause and is_domain_binding(scoped, config):
             return cause
     return None

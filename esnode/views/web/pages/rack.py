@@ -107,7 +107,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     domains_of_rack: list[DomainStatus] = scene.document("power").get("currencies", [])
     domain = next(iter(domains_of_rack), None)
     circuits, above = scene.circuits_of(name), scene.domains_above(name)
-    bounded = [summary["id"] for summary in (*circuits, *above) if not summary.get("parts")]
+    bounded = {one["id"]: one for one in (*circuits, *above) if not one.get("parts")}
     week = scene.document_of("week", RACK_HISTORY)
     headroom = []
     if domain and verdict["usable_watts"] is not None:
@@ -119,7 +119,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "headline": rack_headline({name: verdict}, scene.domains_above),
         "work": work_of({name: verdict}, scene.binding_domain),
         "chart": _chart(scene, trends, verdict),
-        "highest": highest_rows(week, name, [f"rack:{name}", *bounded]),
+        "highest": highest_rows(week, name, {f"rack:{name}": verdict, **bounded}, scene.clock),
         "slots": list(map(_slot, domain["slots"])) if domain else [],
         "predicted_caps": _predicted_caps(scene, name),
         "currents": list(map(_currents, domain.get("currents", ()))) if domain else [],

@@ -91,6 +91,27 @@ async def test_highest_draw_includes_the_time_without_a_budget():
     assert "Never over" not in visible_text(markup)
 
 
+async def test_never_over_says_where_the_record_ends():
+    served = served_with({})
+    end = datetime(2020, 1, 2, 14, 5, tzinfo=UTC).timestamp()
+    served["/v1/racks/r01/history"]["highest"] = [RECORD | {"recorded_until_ms": 1000 * end}]
+
+    markup = await pages_of(served).html("rack=r01")
+
+    assert "Never over until 2020-01-02 14:05" in visible_text(markup)
+
+
+async def test_overload_shows_before_its_first_minute_is_recorded():
+    served = served_with({})
+    verdict = served["/v1/cluster"]["racks"][0]["verdict"]
+    verdict |= {"draw_watts": 4500, "budget_watts": 4000}
+
+    text = visible_text(await pages_of(served).html("rack=r01"))
+
+    assert "Over now" in text
+    assert "Never over" not in text
+
+
 async def test_nodes_cap_is_the_recorded_one_and_is_not_held_across_a_gap(drawn):
     caps = [2390, 1400, 1400, None, None, None, 2390, 2390]
 
