@@ -8,7 +8,7 @@ from dataclasses import field
 from enum import StrEnum
 from typing import NamedTuple, NotRequired, TypedDict
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.migration.causes import Cause
 from cluster.status.gpu_facts import GpuFacts, gpu_text
 
@@ -349,6 +349,8 @@ class Condition:
     message: str = ""
     cause: str = field(default="", repr=False)
     """The end of the message, for views that word the rest themselves."""
+    symptom: str = field(default="", repr=False)
+    """The message without its remedy, if it has one. Not gossiped."""
     ignore_entries: tuple[str, ...] = field(default=(), repr=False)
     """The entries of `ignore_conditions` that end the alarm, if not its kind and subject."""
     ignore_line: str = field(default="", repr=False)
@@ -366,6 +368,10 @@ class Condition:
             subject=subject,
             message=message or traits.summary,
         )
+
+    def with_remedy(self, remedy: str) -> Condition:
+        """Add to the message what an operator should do."""
+        return replace(self, message=f"{self.text}; {remedy}", symptom=self.text)
 
     @property
     def flag(self) -> str:

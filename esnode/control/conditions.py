@@ -99,7 +99,7 @@ class ConditionMonitor:
     """Adds a power event to the timeline."""
     emit_hardware: Callable[[str, str], None] = lambda kind, line: None
     """Adds an event of the given kind to the timeline."""
-    _announced_faults: dict[tuple[str, str], str] = field(default_factory=dict)
+    _announced_faults: dict[tuple[str, str], Condition] = field(default_factory=dict)
     """The text of each hardware condition on the timeline, by kind and subject."""
     _recoveries: GpuRecoveries = field(default_factory=GpuRecoveries)
     _announced: list[str] = field(default_factory=list)
@@ -183,7 +183,7 @@ class ConditionMonitor:
         """Say that conditions are now ignored, unless `_announce_faults` will say so."""
         for condition in conditions:
             if (condition.kind, condition.subject) not in self._announced_faults:
-                fault = condition.text.partition(";")[0]  # without the remedy
+                fault = condition.symptom or condition.text
                 message = EventMessage(f"Now ignored: {fault}", EventCode.FAULT_ENDED)
                 self.emit_hardware(KIND_TRAITS[condition.kind].event_kind or "alarm", message)
 
@@ -197,7 +197,7 @@ class ConditionMonitor:
             if not problem.is_from_event
         }
         active = {
-            (condition.kind, condition.subject): condition.text
+            (condition.kind, condition.subject): condition
             for condition in self.conditions
             if KIND_TRAITS[condition.kind].event_kind
             and (condition.kind != ConditionKind.GPU_FAULT or condition.subject in from_readings)
@@ -205,9 +205,9 @@ class ConditionMonitor:
         self._announced_faults = active
         for key in sorted(before.keys() ^ active.keys()):
             if key in active:
-                message = EventMessage(active[key], EventCode.FAULT_BEGAN)
+                message = EventMessage(active[key].text, EventCode.FAULT_BEGAN)
             else:
-                fault = before[key].partition(";")[0]  # without the remedy
+                fault = before[key].symptom or before[key].text
                 end = "Now ignored" if ignored.is_notice(*key) else "No longer reported"
                 message = EventMessage(f"{end}: {fault}", EventCode.FAULT_ENDED)
             kind, _ = key

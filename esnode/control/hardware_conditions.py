@@ -40,8 +40,8 @@ def _missing_gpus(snapshot: Snapshot) -> Iterator[Condition]:
     ignored = snapshot.ignored
     for gpu in snapshot.missing_gpus:
         if not gpu.lost_name:
-            text = f"{gpu.text}; if it was removed on purpose, run `esnode node accept-gpus`"
-            yield Condition.of(kind, text, gpu.subject)
+            remedy = "if it was removed on purpose, run `esnode node accept-gpus`"
+            yield Condition.of(kind, gpu.text, gpu.subject).with_remedy(remedy)
         # An entry for `failed_source` that hid this GPU's loss still does so after a restart.
         elif ignored.is_notice(kind, gpu.subject) or not ignored.covers_lost_gpu(gpu.lost_name):
             yield Condition.of(kind, gpu.text, gpu.subject)

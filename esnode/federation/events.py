@@ -197,6 +197,8 @@ class ClusterEvents:
             "jobs": list(jobs),
             "rack_change": reason.rack_change,
         }
+        if step is not None:
+            event["step_reason"] = text
         self._events.append(event)
         changed = self._changed
         self._changed = trio.Event()

@@ -94,6 +94,13 @@ def job_step(event: Mapping[str, Any]) -> str:
     return step
 
 
+def job_step_reason(event: Mapping[str, Any]) -> str:
+    """Return the `step_reason` of a job event. Events up to 0.13.0 have it only after the step."""
+    if "step_reason" in event:
+        return str(event["step_reason"])
+    return str(event.get("reason") or "").removeprefix(job_step(event)).removeprefix(": ")
+
+
 def cause_code(cause: IncidentCause) -> str | None:
     """Return the code of a slowdown's cause, if it has one."""
     return cause.get("code") or _decode_cause(str(cause.get("evidence", "")))

@@ -84,26 +84,31 @@ def faulty_gpus(snapshot: Snapshot) -> set[str]:
 
 def _gpu_faults(snapshot: Snapshot) -> Iterator[GpuProblem]:
     """Yield the GPUs that need a reset, reboot or repair."""
-    messages = {
-        fault.gpu: fault.line for fault in with_pending_recovery(snapshot.faults, snapshot.gpus)
-    }
+    faults = {fault.gpu: fault for fault in with_pending_recovery(snapshot.faults, snapshot.gpus)}
     # A fault that the GPU's present state shows cannot be resolved by an operator.
     state_reasons = {
         fault.gpu: f"the driver asks for a {'reboot' if fault.is_lost else 'reset'}"
         for fault in with_pending_recovery((), snapshot.gpus)
     }
     for gpu in snapshot.gpus:
-        if reason := _memory_fault(gpu, snapshot):
-            state_reasons[gpu.uuid] = reason
-            messages[gpu.uuid] = f"GPU {gpu.uuid}: {reason}"
+        problem, remedy = _memory_fault(gpu, snapshot)
+        if problem:
+            reason = state_reasons[gpu.uuid] = "; ".join(filter(None, (problem, remedy)))
+            faults[gpu.uuid] = GpuFault(
+                gpu=gpu.uuid, line=f"GPU {gpu.uuid}: {reason}", symptom=f"GPU {gpu.uuid}: {problem}"
+            )
     indices = {gpu.uuid: str(gpu.index) for gpu in snapshot.gpus if gpu.index is not None}
-    for uuid, line in messages.items():
+    for uuid, fault in faults.items():
         # Use indices, because schedulers show only the start of a reason.
         name = indices.get(uuid, uuid)
-        message = line.replace(uuid, name)
+        message = fault.line.replace(uuid, name)
         condition = Condition.of(ConditionKind.GPU_FAULT, message, uuid)
         yield GpuProblem(
-            condition=replace(condition, ignore_entries=_entries_of_fault(uuid, snapshot)),
+            condition=replace(
+                condition,
+                symptom=fault.symptom.replace(uuid, name),
+                ignore_entries=_entries_of_fault(uuid, snapshot),
+            ),
             gpus=(uuid,),
             reason=state_reasons.get(uuid, message.removeprefix(f"GPU {name}: ")),
             is_from_event=uuid not in state_reasons,
@@ -120,21 +125,22 @@ def _entries_of_fault(uuid: str, snapshot: Snapshot) -> tuple[str, ...]:
     return tuple(entry_of(kind, uuid) for kind in kinds)
 
 
-def _memory_fault(gpu: GpuState, snapshot: Snapshot) -> str:
+def _memory_fault(gpu: GpuState, snapshot: Snapshot) -> tuple[str, str]:
+    """Return the problem of a GPU's memory and its remedy; each is empty if there is none."""
     if gpu.reading is None:
-        return ""
+        return "", ""
     if gpu.reading.is_remap_failed:
-        return "memory row remapping failed"
+        return "memory row remapping failed", ""
     if gpu.detail and gpu.detail.is_memory_unrepairable and not is_flag_unfounded(gpu, snapshot):
-        return "unrepairable memory; replace the GPU"
+        return "unrepairable memory", "replace the GPU"
     has_errors = gpu.has_new_ecc_errors or any(
         count.errors_total
         for count in gpu.reading.ecc
         if (count.error, count.scope) == ("uncorrected", "volatile")
     )
     if gpu.reading.is_remap_pending and has_errors:
-        return "uncorrected memory errors; reset required"
-    return ""
+        return "uncorrected memory errors", "reset required"
+    return "", ""
 
 
 def _driver_mismatch(snapshot: Snapshot, gpus: list[GpuState]) -> Iterator[GpuProblem]:
@@ -231,9 +237,9 @@ def _is_detail_awaited(gpu: GpuState, snapshot: Snapshot) -> bool:
 
 def _fabric_manager_problem(gpus: list[GpuState], state: str, *, is_confirmed: bool) -> GpuProblem:
     reason = f"Fabric Manager {state}"
-    message = f"{reason}, and CUDA needs it; see `systemctl status nvidia-fabricmanager`"
+    condition = Condition.of(ConditionKind.FABRIC_NOT_READY, f"{reason}, and CUDA needs it")
     return GpuProblem(
-        condition=Condition.of(ConditionKind.FABRIC_NOT_READY, message),
+        condition=condition.with_remedy("see `systemctl status nvidia-fabricmanager`"),
         gpus=tuple(gpu.uuid for gpu in gpus),
         reason=reason,
         is_confirmed=is_confirmed,
@@ -260,12 +266,10 @@ def _unregistered_gpus(snapshot: Snapshot, candidates: list[GpuState]) -> Iterat
     for is_confirmed, gpus in groups.items():
         state = states[gpus[0].uuid]
         names = ",".join(str(gpu.index) for gpu in gpus)
-        message = (
-            f"CUDA cannot start on GPU {names}: NVLink fabric registration {state}; "
-            "check Fabric Manager"
-        )
+        message = f"CUDA cannot start on GPU {names}: NVLink fabric registration {state}"
+        condition = Condition.of(ConditionKind.FABRIC_NOT_READY, message)
         yield GpuProblem(
-            condition=Condition.of(ConditionKind.FABRIC_NOT_READY, message),
+            condition=condition.with_remedy("check Fabric Manager"),
             gpus=tuple(gpu.uuid for gpu in gpus),
             reason=f"registration with Fabric Manager {state}",
             is_confirmed=is_confirmed,
@@ -298,7 +302,8 @@ def with_pending_recovery(
         if not action or any(fault.gpu == gpu.uuid for fault in faults):
             continue
         if (meaning := explain_action(action)).remedy in FAULT_REMEDIES:
-            line = f"GPU {gpu.uuid}: {meaning.name}; {meaning.advice_for(gpu.uuid)}"
+            symptom = f"GPU {gpu.uuid}: {meaning.name}"
+            line = f"{symptom}; {meaning.advice_for(gpu.uuid)}"
             is_lost = meaning.remedy is Remedy.REBOOT_NODE
-            faults += (GpuFault(gpu=gpu.uuid, line=line, is_lost=is_lost),)
+            faults += (GpuFault(gpu=gpu.uuid, line=line, is_lost=is_lost, symptom=symptom),)
     return faults

@@ -674,7 +674,7 @@ def explain_job(
             "gpu": gpu.uuid,
             "index": gpu.index,
             "is_its": gpu.uuid in job.gpus,
-            "refusal": gpu_refusal(request, gpu),
+            "refusal": refusal.text if (refusal := gpu_refusal(request, gpu)) else "",
             "margin_celsius": gpu.margin_celsius,
         }
         for gpu in machine.gpus

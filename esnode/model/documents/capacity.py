@@ -77,6 +77,8 @@ class Recommendation(TypedDict):
     command: str | None
     """Null if the set-up is not feasible."""
     steps: list[str]
+    later_steps: list[str]
+    """The last of the `steps`, which can wait until the budget is in force."""
     is_set: bool
 
 

@@ -19,6 +19,8 @@ class ClusterEvent(TypedDict):
     after: str | None
     step: str | None
     reason: str
+    step_reason: NotRequired[str]
+    """Of an event with a `step`: the `reason` without that step."""
     jobs: list[str]
     rack_change: str | None
     """Identifies a change that every node of a rack reports."""

@@ -238,6 +238,8 @@ class DomainStatus(TypedDict):
     """Of a rack whose breakers are recorded: the highest peak that they allow."""
     coverage: NotRequired[str]
     """The breakers that the budget protects. For a rack, that holds while no condition is unmet."""
+    coverage_parts: NotRequired[list[str]]
+    """The `coverage` of a rack: its breakers, and then each assumption."""
     unmet_conditions: NotRequired[list[UnmetConditionStatus]]
     """Of a rack: the conditions of the guarantee that it does not meet."""
     currents: NotRequired[list[MeterCurrentsStatus]]

@@ -70,6 +70,8 @@ class VerdictPower(TypedDict):
     """Why the budget is not enforced, or what its enforcement assumes; otherwise empty."""
     coverage: NotRequired[str]
     """While the budget is enforced: which breakers that protects, and on which assumptions."""
+    coverage_parts: NotRequired[list[str]]
+    """The `coverage` of a rack: its breakers, and then each assumption."""
     relies_on: NotRequired[str]
     """Of a rack that exceeds a breaker's rating while all feeds work: what protects it then."""
     budget_watts: int | None

@@ -48,3 +48,5 @@ class GpuFault:
     """Recovery requires a reboot."""
     xid: int | None = None
     """Set if an Xid opened the fault."""
+    symptom: str = ""
+    """The description alone; empty for a fault that an earlier release has stored."""

@@ -23,6 +23,9 @@ def with_indices(text: str, names: Mapping[str, str]) -> str:
 def with_gpu_named(condition: Condition, names: Mapping[str, str]) -> Condition:
     """Return a condition whose message names its GPU, if it is about one."""
     message = with_indices(condition.message, names)
+    symptom = with_indices(condition.symptom, names)
     if condition.subject in names and f"GPU {names[condition.subject]}" not in message:
         message = f"GPU {names[condition.subject]}: {message or condition.text}"
-    return replace(condition, message=message, cause=with_indices(condition.cause, names))
+        symptom = symptom and f"GPU {names[condition.subject]}: {symptom}"
+    cause = with_indices(condition.cause, names)
+    return replace(condition, message=message, symptom=symptom, cause=cause)

@@ -72,6 +72,8 @@ def verdict_of_domain(domain: DomainStatus, work: VerdictWork) -> RackVerdict:
         verdict["cause"] = cause
     if protection == "enforced" and "coverage" in domain:
         verdict["coverage"] = domain["coverage"]
+        if "coverage_parts" in domain:
+            verdict["coverage_parts"] = domain["coverage_parts"]
     if "relies_on" in domain:
         verdict["relies_on"] = domain["relies_on"]
     return _with_work(verdict, work)

@@ -121,7 +121,12 @@ def describe_power(status: PowerStatus) -> NodePowerStatus:
 
 def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
-    from esnode.power.wiring.coverage import circuit_coverage_text, coverage_text, reliance_text
+    from esnode.power.wiring.coverage import (
+        circuit_coverage_text,
+        coverage_parts,
+        coverage_text,
+        reliance_text,
+    )
     from esnode.power.wiring.electrical import rack_rating
 
     config = status.domain_configs[domain_id]
@@ -214,6 +219,7 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
         unmet = domain_conditions(status, config)
         document["unmet_conditions"] = [condition.describe() for condition in unmet]
         document["coverage"] = coverage_text(status.wiring)
+        document["coverage_parts"] = coverage_parts(status.wiring)
         if rating := rack_rating(status.wiring.wiring):
             document["rating_watts"] = rating.full_watts
         if reliance := reliance_text(status.wiring, config):

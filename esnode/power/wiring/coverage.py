@@ -27,11 +27,16 @@ from esnode.power.wiring.signed import SignedWiring
 
 
 def coverage_text(signed: SignedWiring) -> str:
-    """Name the stated breakers. They are protected while no condition is unmet."""
+    """Return `coverage_parts` as one text."""
+    return "; ".join(coverage_parts(signed))
+
+
+def coverage_parts(signed: SignedWiring) -> list[str]:
+    """Name the stated breakers, and then each assumption under which they are protected."""
     breakers = list(_breakers(signed))
     if not breakers:
-        return "covers the rack's total only, because no breaker is stated"
-    return "; ".join((f"covers {', '.join(breakers)}", *_assumptions(signed.wiring)))
+        return ["covers the rack's total only, because no breaker is stated"]
+    return [f"covers {', '.join(breakers)}", *_assumptions(signed.wiring)]
 
 
 def _assumptions(wiring: Wiring) -> list[str]:

@@ -14,7 +14,7 @@ unreachable node may still draw power and run its jobs. The recovery then:
 import dataclasses
 import time
 from collections.abc import Mapping, Sequence
-from typing import cast
+from typing import NamedTuple, cast
 
 from cluster.base.ids import NodeId, parse_node_name
 from cluster.base.structs import dataclass
@@ -66,17 +66,28 @@ _STILL_UP_ADVICE = (
     "Nothing was changed. To remove a running node, drain it with `esnode cluster drain`, power "
     "it off, and run this command again"
 )
+
+
+class _Action(NamedTuple):
+    """What a recovery does with a job, and what its user can do next. Both are templates."""
+
+    outcome: str
+    advice: str = ""
+
+
+_RUN_AGAIN = "To run it again: esnode job resume --restart {id}"
 _RESUMES = {
-    "checkpoint": "resume on {to} from its checkpoint",
-    "start": "restart on {to}, which sees no checkpoint on shared storage",
-    "interrupted": "keep on {to} as interrupted: it is not idempotent and may have run. To run it "
-    "again: esnode job resume --restart {id}",
+    "checkpoint": _Action("resume on {to} from its checkpoint"),
+    "start": _Action("restart on {to}, which sees no checkpoint on shared storage"),
+    "interrupted": _Action(
+        "keep on {to} as interrupted: it is not idempotent and may have run", _RUN_AGAIN
+    ),
 }
-_HOLDS = (
-    "keep on {to} as interrupted: its nodes have crashed repeatedly, and it may be the cause. To "
-    "run it again: esnode job resume --restart {id}"
+_HOLDS = _Action(
+    "keep on {to} as interrupted: its nodes have crashed repeatedly, and it may be the cause",
+    _RUN_AGAIN,
 )
-_NO_START = (
+_NO_START = _Action(
     "keep on {to} as interrupted: no start of it was recorded, but it may have started just "
     "before the loss"
 )
@@ -437,19 +448,18 @@ def job_action(job: RecoveryJob) -> str:
     if job["to_node"] is None:
         return f"CANNOT be recovered: {job['reason']}"
     if result := job.get("recovered_as"):
-        action = _KEEPS.get(job["resumes_from"] or "", _KEEPS["start"])
-        return action.format(to=job["to_name"], id=job["id"], result=result)
-    action = _RESUMES.get(job["resumes_from"] or "", "resume on {to}")
+        template = _KEEPS.get(job["resumes_from"] or "", _KEEPS["start"])
+        return template.format(to=job["to_name"], id=job["id"], result=result)
+    action = _RESUMES.get(job["resumes_from"] or "", _Action("resume on {to}"))
     if job.get("is_held_after_crashes"):
         action = _HOLDS
     elif has_no_start(job):
         action = _NO_START
+    outcome = action.outcome
     if last := job.get("last_running_unix_seconds"):
-        # The advice stays last, because it ends in a command.
-        outcome, separator, advice = action.partition(". ")
-        known = f"last known to run at {utc_text(last)}; it may have ended since"
-        action = f"{outcome} ({known}){separator}{advice}"
-    return action.format(to=job["to_name"], id=job["id"])
+        outcome += f" (last known to run at {utc_text(last)}; it may have ended since)"
+    # The advice stays last, because it ends in a command.
+    return ". ".join(filter(None, (outcome, action.advice))).format(to=job["to_name"], id=job["id"])
 
 
 def has_no_start(job: RecoveryJob) -> bool:

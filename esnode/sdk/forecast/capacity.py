@@ -173,7 +173,8 @@ def read_capacity(
 
     # `note` is set if the rack was predicted at an assumed part of a domain's budget.
     if note:  # as a budget, the assumed part would be a cut, and gain nothing
-        recommendation |= {"method": None, "gain": None, "command": None, "steps": []}
+        recommendation |= {"method": None, "gain": None, "command": None}
+        recommendation |= {"steps": [], "later_steps": []}
         document["strict_budget_advice"] = []
     elif others and recommendation["steps"]:
         check = f"Check that the budgets of {shortened_list(others)} leave room for this set-up"

@@ -370,9 +370,10 @@ def _describe_outlook(
         steps.append(
             'On every node, set `power_raise_limits = true` along with `power_control = "enforce"`.'
         )
+    later_steps = []
     if can_calibrate and not must_calibrate:
         step = _calibration_step(readings, uncalibrated)
-        steps.append(f"Later, to check the default reserve, run {step}")
+        later_steps.append(f"Later, to check the default reserve, run {step}")
 
     return best, {
         "is_after_calibration": must_calibrate,
@@ -388,7 +389,8 @@ def _describe_outlook(
             "gain": _describe_gain(best, chosen_method or "peak", "tuned_static"),
             "best_fixed_gain": _describe_gain(best, chosen_method or "peak", baseline),
             "command": command if is_feasible else None,
-            "steps": steps if is_feasible else [],
+            "steps": steps + later_steps if is_feasible else [],
+            "later_steps": later_steps if is_feasible else [],
             "is_set": is_set,
         },
         "alternatives": [

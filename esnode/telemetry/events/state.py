@@ -84,6 +84,8 @@ class GpuFaultRecord:
     energy_joules: float | None = None
     """Energy counter at the time of the fault; a lower value later indicates a reset."""
     xid: int | None = None
+    symptom: str = ""
+    """The `line` without its remedy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -192,6 +194,7 @@ class EventTracker:
                 line=fault.line,
                 is_lost=fault.remedy in _REBOOT_REMEDIES,
                 xid=fault.xid,
+                symptom=fault.symptom,
             )
             for fault in self._faults.values()
         )
@@ -314,6 +317,7 @@ class EventTracker:
             line=f"{title_of(event)}: {meaning.advice_for(event.device)}",
             energy_joules=self._energies.get(event.device),
             xid=event.code if event.kind == XID else None,
+            symptom=title_of(event),
         )
 
     def _clear_faults_before(self, at_unix_seconds: float) -> None:

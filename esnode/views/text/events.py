@@ -2,7 +2,7 @@
 
 from esnode.base.text import UNKNOWN
 from esnode.model.documents.events import ClusterEvent
-from esnode.model.uncoded_text import job_step
+from esnode.model.uncoded_text import job_step, job_step_reason
 from esnode.views.text.cluster_text import cell_text
 
 _CAUSES = {
@@ -31,8 +31,8 @@ def what_and_why(event: ClusterEvent) -> tuple[str, str]:
     reason = cell_text(event.get("reason"))
     if kind == "job":
         step = cell_text(job_step(event))
-        why = reason.removeprefix(step).removeprefix(": ")
-        return f"job {cell_text(event.get('subject'))} {step}", why
+        why = job_step_reason(event)
+        return f"job {cell_text(event.get('subject'))} {step}", why and cell_text(why)
     why = "" if reason == UNKNOWN else reason
     before = event.get("before")
     after = event.get("after")

@@ -88,11 +88,23 @@ def is_partial_sum(gpus: object) -> bool:
 
 def availability_lines(gpus: Sequence[GpuRow]) -> Iterator[str]:
     """Yield the counts with the users, and then why GPUs are reserved or closed."""
+    if counts := availability_counts(gpus):
+        yield f"GPUs: {counts}"
+    yield from unavailability_reasons(gpus)
+
+
+def availability_counts(gpus: Sequence[GpuRow]) -> str:
+    """Count the free and the used GPUs, with their users; empty if no node has said."""
+    if not (assessed := [gpu for gpu in gpus if "availability" in gpu]):
+        return ""
+    states = Counter(gpu["availability"] for gpu in assessed)
+    counts = {state.value: states[state] for state in GpuAvailability}
+    return counts_text(counts, _users_text(assessed))
+
+
+def unavailability_reasons(gpus: Sequence[GpuRow]) -> Iterator[str]:
+    """Yield why GPUs are reserved or closed, and which nodes have not said."""
     assessed = [gpu for gpu in gpus if "availability" in gpu]
-    if assessed:
-        states = Counter(gpu["availability"] for gpu in assessed)
-        counts = {state.value: states[state] for state in GpuAvailability}
-        yield f"GPUs: {counts_text(counts, _users_text(assessed))}"
     reserved = _nodes_by_reason(assessed, GpuAvailability.RESERVED)
     for reason, nodes in list(reserved.items())[:_REASONS_MAX]:
         yield f"On {range_list(nodes, _NAME_RUNS_MAX)}: {reason}"

@@ -282,7 +282,8 @@ def _add_rollout_steps(outlook: CapacityOutlook, *, has_agents: bool) -> None:
     """Extend a recommendation for a site that does not enforce a budget yet."""
     if not (steps := outlook["recommendation"]["steps"]):
         return
-    later = [steps.pop()] if steps[-1].startswith("Later") else []
+    later = outlook["recommendation"]["later_steps"]
+    steps = [step for step in steps if step not in later]
     if not outlook["are_limits_lifted"]:  # otherwise, the last step already enforces
         steps.append('On every node, set `power_control = "enforce"`.')
     *preparations, set_budget, enforce = steps

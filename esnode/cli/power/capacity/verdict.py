@@ -306,8 +306,8 @@ def _gains_with_a_peak(case: Alternative) -> bool:
 
 def next_steps(document: RackCapacity) -> Iterator[str]:
     """Yield what to do now. A site without agents gets only the first step of its rollout."""
-    steps = document["outlook"].get("recommendation", {}).get("steps", [])
-    due = [step for step in steps if not step.startswith("Later")]
+    advice = document["outlook"].get("recommendation", {})
+    due = [step for step in advice.get("steps", []) if step not in advice.get("later_steps", [])]
     for index, step in enumerate(due[:1] if "origin" in document else due):
         yield f"{'Then' if index else 'Next'}: {step}"
 

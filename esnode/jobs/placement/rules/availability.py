@@ -58,10 +58,10 @@ def _availability_of(gpu: GpuCapacity) -> Availability:
     if gpu.is_shared:
         left = 0 if gpu.foreign or unsuitable(_ANY_GPU, gpu) else left_bytes(gpu)
         return Availability(GpuAvailability.IN_USE, is_shared=True, shared_left_bytes=left)
-    if taken(gpu) not in ("", NO_USAGE):
+    if taken(gpu) not in (None, NO_USAGE):
         return Availability(GpuAvailability.IN_USE)
     if refusal := gpu_refusal(_ANY_GPU, gpu):
-        why = Why.of(WhyCode.GPU_UNUSABLE, cause=refusal)
+        why = Why.of(WhyCode.GPU_UNUSABLE, cause=refusal.text)
         # The reason of an exclusion can be an operator's own text.
         is_excluded = gpu.is_up and not gpu.is_taking_work
         coded = Why.of(WhyCode.GPU_EXCLUDED) if is_excluded else why

@@ -10,11 +10,13 @@ guarantees, and must stay under the node's power *bound*. Board power is that of
 power is measured at the node's power supplies.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
+from esnode.jobs.placement.rules.gpu_refusal import GpuRefusal
 from esnode.jobs.placement.rules.machine import (
     GpuCapacity,
     GpuShare,
@@ -37,8 +39,6 @@ BASELINE_SLACK_BYTES = 64 * 1024**2
 BUSY_RATIO = 0.1
 """Utilization at which a GPU counts as in use; less may be monitoring overhead."""
 GIB = 1024**3
-PLURALS = {"is": "are", "has": "have", "does": "do", "takes": "take"}
-"""Plural forms of the verbs that begin GPU rejection reasons."""
 LINES_MAX = 5
 """Limit on distinct GPU reasons in one message."""
 
@@ -88,13 +88,6 @@ class Fit:
     """The increase in the node's committed inlet power."""
 
 
-class GpuRefusal(NamedTuple):
-    """Why one GPU is not free."""
-
-    text: str
-    is_allocated: bool = False
-
-
 def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
     """Apply all filters to one job and one node."""
     refused = _machine_refusals(need, machine)
@@ -102,7 +95,7 @@ def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
     free = [gpu for gpu, reason in reasons if not reason]
     if len(free) < need.gpu_count:
         occupied = [
-            GpuRefusal(reason, is_allocated=_is_only_allocated(need, gpu))
+            reason._replace(is_allocated=_is_only_allocated(need, gpu))
             for gpu, reason in reasons
             if reason
         ]
@@ -172,8 +165,8 @@ def reserve_free_resources(
     return replace(after, gpus=tuple(shown))
 
 
-def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> str:
-    """Return why the GPU is unavailable to this job; empty if it is available."""
+def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> GpuRefusal | None:
+    """Return why the GPU is unavailable to this job; None if it is available."""
     if need.is_shared and gpu.is_shared:
         return unsuitable(need, gpu) or why_not_joinable(need, gpu)
     return unsuitable(need, gpu) or taken(gpu)
@@ -235,17 +228,17 @@ def _short(
     return [Refusal(what=what, line=line)]
 
 
-def unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
+def unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> GpuRefusal | None:
     """Return why the GPU would be rejected even if idle."""
     if not gpu.is_up:
-        return "does not answer"
+        return GpuRefusal("does", "not answer")
     if request.gpu_models and not matches_model(request.gpu_models, gpu.model):
-        return f"is the wrong model ({gpu.model})"
+        return GpuRefusal("is", f"the wrong model ({gpu.model})")
     if request.gpu_memory_bytes:
         if gpu.memory_total_bytes is None:
-            return "does not report memory size"
+            return GpuRefusal("does", "not report memory size")
         if gpu.memory_total_bytes < request.gpu_memory_bytes:
-            return f"has {gpu.memory_total_bytes / GIB:.3g} GiB"
+            return GpuRefusal("has", f"{gpu.memory_total_bytes / GIB:.3g} GiB")
     job_minimum_watts = request.minimum_watts
     gpu_maximum_watts = gpu.highest_watts
     if (
@@ -253,37 +246,40 @@ def unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
         and gpu_maximum_watts is not None
         and job_minimum_watts > gpu_maximum_watts
     ):
-        return f"is limited to {gpu_maximum_watts:.0f} W, less than the job's minimum"
+        return GpuRefusal(
+            "is", f"limited to {gpu_maximum_watts:.0f} W, less than the job's minimum"
+        )
     if not gpu.is_taking_work:
-        return f"is unschedulable: {gpu.away_reason or 'excluded by thermal management'}"
+        return GpuRefusal(
+            "is", f"unschedulable: {gpu.away_reason or 'excluded by thermal management'}"
+        )
     if gpu.margin_celsius is not None and gpu.margin_celsius < MARGIN_CELSIUS_MIN:
         side = "below" if gpu.margin_celsius >= 0 else "above"
-        return f"is {abs(gpu.margin_celsius):.0f} C {side} its limit"
-    return ""
+        return GpuRefusal("is", f"{abs(gpu.margin_celsius):.0f} C {side} its limit")
+    return None
 
 
-_ALLOCATED = "is allocated"
-NO_USAGE = "does not report usage"
+NO_USAGE = GpuRefusal("does", "not report usage")
 
 
-def taken(gpu: GpuCapacity) -> str:
+def taken(gpu: GpuCapacity) -> GpuRefusal | None:
     """Return why the GPU counts as reserved or in use."""
     if gpu.is_shared and len(gpu.shares) > 1:
-        return f"{_ALLOCATED} to {describe_shares(gpu)}"
+        return GpuRefusal("is", f"allocated to {describe_shares(gpu)}")
     if gpu.holders:
-        state = "is reserved for" if gpu.is_set_aside else f"{_ALLOCATED} to"
-        return f"{state} {gpu.holder_name or ', '.join(gpu.holders)}"
+        state = "reserved for" if gpu.is_set_aside else "allocated to"
+        return GpuRefusal("is", f"{state} {gpu.holder_name or ', '.join(gpu.holders)}")
     if gpu.foreign:
-        return f"is used by {gpu.foreign}"
+        return GpuRefusal("is", f"used by {gpu.foreign}")
     used = gpu.memory_used_bytes
     busy = gpu.utilization_ratio
     if used is None and busy is None:
         return NO_USAGE
     if used is not None and used > _empty_bytes_max(gpu):
-        return f"has {used / GIB:.3g} GiB in use by an unknown process"
+        return GpuRefusal("has", f"{used / GIB:.3g} GiB in use by an unknown process")
     if busy is not None and busy >= BUSY_RATIO:
-        return f"is {busy:.0%} busy with an unknown process"
-    return ""
+        return GpuRefusal("is", f"{busy:.0%} busy with an unknown process")
+    return None
 
 
 def _is_only_allocated(request: ResourceRequest, gpu: GpuCapacity) -> bool:
@@ -300,17 +296,14 @@ def _empty_bytes_max(gpu: GpuCapacity) -> int:
 
 def too_few(request: ResourceRequest, free_count: int, reasons: Sequence[GpuRefusal]) -> Refusal:
     """Explain a lack of GPUs. `reasons` has one entry for each GPU that is not free."""
-    counts: dict[str, int] = {}
-    for reason in reasons:
-        counts[reason.text] = counts.get(reason.text, 0) + 1
-    phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
-    allocated = {reason.text for reason in reasons if reason.is_allocated}
+    counts = dict(Counter(reason._replace(is_allocated=False) for reason in reasons))
+    allocated = {reason._replace(is_allocated=False) for reason in reasons if reason.is_allocated}
 
     # Shorten a long list. First sum up the allocated GPUs, so that they hide no other reason.
-    if len(phrases) > LINES_MAX and len(allocated) > 1:
+    if len(counts) > LINES_MAX and len(allocated) > 1:
         allocated_count = sum(counts.pop(reason) for reason in allocated)
-        counts = {f"{_ALLOCATED} to {len(allocated)} jobs": allocated_count} | counts
-        phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
+        counts = {GpuRefusal("is", f"allocated to {len(allocated)} jobs"): allocated_count} | counts
+    phrases = [reason.counted(count) for reason, count in counts.items()]
     if len(phrases) > LINES_MAX:
         phrases[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
     requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
@@ -328,12 +321,6 @@ def too_few(request: ResourceRequest, free_count: int, reasons: Sequence[GpuRefu
     return Refusal(
         what="gpu", line=f"needs {requested}, and {are_free}{why}", busy=busy, gpus=coded
     )
-
-
-def _plural(reason: str, count: int) -> str:
-    """Pluralize the leading verb of a reason."""
-    verb, space, rest = reason.partition(" ")
-    return reason if count == 1 else f"{PLURALS.get(verb, verb)}{space}{rest}"
 
 
 def _minimum_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:

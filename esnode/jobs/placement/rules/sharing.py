@@ -7,6 +7,7 @@ later ones join that GPU while their memory fits. Nothing isolates them from eac
 from collections.abc import Iterable, Sequence
 
 from esnode.base.text import counted, room_size
+from esnode.jobs.placement.rules.gpu_refusal import GpuRefusal
 from esnode.jobs.placement.rules.machine import GpuCapacity, GpuShare
 from esnode.jobs.placement.rules.request import ResourceRequest
 
@@ -61,26 +62,28 @@ def describe_shares(gpu: GpuCapacity) -> str:
     return counted(len(gpu.shares), "shared job")
 
 
-def why_not_joinable(request: ResourceRequest, gpu: GpuCapacity) -> str:
-    """Return why a shared job cannot join a shared GPU; empty if it can."""
+def why_not_joinable(request: ResourceRequest, gpu: GpuCapacity) -> GpuRefusal | None:
+    """Return why a shared job cannot join a shared GPU; None if it can."""
     left = left_bytes(gpu)
     if gpu.foreign:
-        return f"is used by {gpu.foreign}"
+        return GpuRefusal("is", f"used by {gpu.foreign}")
     if gpu.takes_one_process:
-        return "takes only one process, because its compute mode is EXCLUSIVE_PROCESS"
+        return GpuRefusal(
+            "takes", "only one process, because its compute mode is EXCLUSIVE_PROCESS"
+        )
     if gpu.takes_one_user and any(share.user != request.user for share in gpu.shares):
-        return "has another user's jobs under MPS, which serves one user at a time"
+        return GpuRefusal("has", "another user's jobs under MPS, which serves one user at a time")
     if left is None:
-        return "does not report memory per process, which sharing needs"
+        return GpuRefusal("does", "not report memory per process, which sharing needs")
     if len(gpu.shares) >= SHARED_JOBS_MAX:
-        return f"has {describe_shares(gpu)}, the maximum"
+        return GpuRefusal("has", f"{describe_shares(gpu)}, the maximum")
     if left < request.gpu_memory_bytes:
-        return f"has only {room_size(left)} left to share"
+        return GpuRefusal("has", f"only {room_size(left)} left to share")
     if gpu.uuid in request.awaited_gpus:
-        return "takes no more shared jobs while a job ahead in the queue waits"
+        return GpuRefusal("takes", "no more shared jobs while a job ahead in the queue waits")
     if request.user_gpus_left == 0 and not has_job_of(request.user, gpu):
-        return "is shared by other users, and would exceed the user's GPU limit"
-    return ""
+        return GpuRefusal("is", "shared by other users, and would exceed the user's GPU limit")
+    return None
 
 
 def has_job_of(user: str, gpu: GpuCapacity) -> bool:

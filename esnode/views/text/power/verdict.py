@@ -180,8 +180,8 @@ def unused_text(verdict: RackVerdict) -> str:
 
 def coverage_lines(verdict: RackVerdict) -> list[str]:
     """Return which breakers an enforced budget protects, on which assumptions, and how."""
-    covered, _, assumed = cell_text(verdict.get("coverage", "")).partition("; ")
-    lines = [line for line in (covered, assumed) if line] if "coverage" in verdict else []
+    covered, *assumptions = verdict.get("coverage_parts") or [verdict.get("coverage", "")]
+    lines = [cell_text(line) for line in (covered, "; ".join(assumptions)) if line]
     if verdict["protection"] == "enforced" and (absent := verdict.get("absent_nodes")):
         # Only a node's own agent can see and undo another program's raise.
         lines.append(f"assumes that no program raises GPU limits while {down_text(absent)}")

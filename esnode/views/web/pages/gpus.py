@@ -3,7 +3,7 @@
 from typing import Any
 
 from esnode.model.job_states import GpuAvailability
-from esnode.views.text.free_gpus import availability_lines
+from esnode.views.text.free_gpus import availability_counts, unavailability_reasons
 from esnode.views.web.scene import Scene
 from esnode.views.web.trends import Trends
 
@@ -19,7 +19,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `gpus.html`."""
     rack = scene.listed_rack()
     gpus = [gpu for gpu in scene.gpus if rack in ("", scene.racks_of_nodes.get(gpu["node_name"]))]
-    lines = list(availability_lines(gpus))
+    summary, reasons = availability_counts(gpus), list(unavailability_reasons(gpus))
     if scene.address.show == "free":
         gpus = [
             gpu
@@ -28,7 +28,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         ]
     return {
         "title": f"GPUs in rack {rack}" if rack else "GPUs",
-        "summary": lines[0].removeprefix("GPUs: ") if lines else "",
-        "reasons": lines[1:],
+        "summary": summary,
+        "reasons": reasons,
         "gpus": gpus,
     }

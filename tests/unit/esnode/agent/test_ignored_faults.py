@@ -157,7 +157,7 @@ def test_lost_gpu_that_awaits_its_spare_leaves_the_node_healthy_but_gets_no_job(
     agent = make_agent(tmp_path)
     lost = {
         "sources": tuple(source(f"{name}:{GPU}", "failed") for name in ("gpu", "gpu_detail")),
-        "faults": (GpuFault(gpu=GPU, line="Xid 79", is_lost=True),),
+        "faults": (GpuFault(gpu=GPU, line="Xid 79: reboot", symptom="Xid 79", is_lost=True),),
         "inventory": GpuInventory(driver="nvml", lost=(Absence(what="gpu:0", reason="lost"),)),
     }
     agent.tick()

@@ -10,7 +10,8 @@ from click.testing import CliRunner
 
 from esnode.cli import cli
 from esnode.jobs.cluster.queue.cluster_scheduler import describe_full_nodes, summarize_refusals
-from esnode.jobs.placement.rules.filters import GpuRefusal, too_few
+from esnode.jobs.placement.rules.filters import too_few
+from esnode.jobs.placement.rules.gpu_refusal import GpuRefusal
 from esnode.jobs.placement.rules.request import ResourceRequest
 from esnode.views.text.power.budget_advice import budget_advice
 from tests.support.builders.power_documents import slot_document
@@ -65,7 +66,7 @@ def test_largest_reserve_wins():
 
 
 def allocated(job):
-    return GpuRefusal(f"is allocated to {job}", is_allocated=True)
+    return GpuRefusal("is", f"allocated to {job}", is_allocated=True)
 
 
 def reasons_and_busy(refusals):
@@ -97,7 +98,7 @@ def test_reasons_that_differ_only_in_figures_hide_no_other_reason():
 
 
 def test_allocated_gpus_do_not_hide_a_faulty_one():
-    reasons = [*(allocated(f"job{at}") for at in range(7)), GpuRefusal("does not answer")]
+    reasons = [*(allocated(f"job{at}") for at in range(7)), GpuRefusal("does", "not answer")]
 
     refusal = too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons)
 
@@ -116,7 +117,7 @@ def test_full_nodes_are_summed_up_unless_one_has_another_reason():
     assert full["n2"].line.endswith("8 are allocated to 8 jobs")
     assert describe_full_nodes(*reasons_and_busy(full)) == "all 10 GPUs of 2 nodes are allocated"
     assert not describe_full_nodes(
-        *reasons_and_busy(full | {"n3": refusal(allocated("a"), GpuRefusal("is used by x"))})
+        *reasons_and_busy(full | {"n3": refusal(allocated("a"), GpuRefusal("is", "used by x"))})
     )
 
 

@@ -129,7 +129,7 @@ def capacity(reading):
 
 def test_a_gpu_in_mig_mode_takes_no_job():
     gpu = capacity(bare_gpu(is_mig_enabled=True))
-    assert "MIG mode" in unsuitable(resource_request_of(JOB_HERE), gpu)
+    assert "MIG mode" in unsuitable(resource_request_of(JOB_HERE), gpu).text
 
 
 @pytest.mark.parametrize(
