@@ -671,10 +671,11 @@ def render_codes() -> str:
             {code.value: code.meaning for code in ReasonCode},
         ),
         "Jobs and GPUs": (
-            "The `why_code` in `esnode jobs --json` and `esnode gpus --json`, and an ended job's "
-            "`reason_code`. `why_fields` and `reason_fields` have the values in braces. A caller "
-            "who may not see names gets this wording in place of the full text. A reason without a "
-            "code is hidden whole from that caller.",
+            "The `why_code` in `esnode jobs --json` and `esnode gpus --json`, an ended job's "
+            "`reason_code`, and a waiting job's `wait_code`. `why_fields`, `reason_fields` and "
+            "`wait_fields` have the values in braces. A caller who may not see names gets this "
+            "wording in place of the full text. A reason without a code, such as that of a Slurm "
+            "job or a pod, is hidden whole from that caller.",
             {code.value: code.meaning.replace("{", "`{").replace("}", "}`") for code in WhyCode},
         ),
         "Warnings": (

@@ -71,7 +71,7 @@ class JobView:
     waits: tuple[str, ...] = ()
     """The reasons why a queued job has not started."""
     wait_code: Why | None = None
-    """The first of those reasons, if it has a code."""
+    """The code of the first of those reasons."""
     is_settling: bool = False
     """The command has exited and its result is due, so its GPUs may run the next job already."""
     power_watts: float | None = None
@@ -155,6 +155,8 @@ def summarize(view: JobView, *, has_private_files: bool | None = None) -> JobSum
         "has_private_files": has_private_files,
         "is_cancelled": job.is_cancelled,
         "waits": list(view.waits),
+        "wait_code": view.wait_code.code if view.wait_code else None,
+        "wait_fields": dict(view.wait_code.fields) if view.wait_code else {},
         "queue_position": standing.position if standing else None,
         "expected_start_at": optional_utc_text(standing.start_unix_seconds if standing else None),
         "time_left_seconds": view.time_left_seconds,

@@ -81,7 +81,7 @@ log = structlog.get_logger("esnode.jobs")
 
 DECIDE_SECONDS = 1.0
 READ_AGAIN_SECONDS = 10.0
-_SETTLING = "the command has exited; its result follows within 2 s"
+_SETTLING = Why.of(WhyCode.AWAITS_RESULT)
 LONG_QUEUE_COUNT = 100
 """Each multiple of this many waiting jobs adds `DECIDE_SECONDS` between idle scheduling passes."""
 IDLE_BEATS_MAX = 10
@@ -362,10 +362,13 @@ class WorkloadManager:
         meter = self.deps.meter
         use = meter.use_of(job)
         is_settling = job.is_live and job.id in self.job_table.settling
-        awaited = _SETTLING if is_settling else runner and runner.waiting_for
         backup_node, unprotected_reason = self.deps.cluster.backup_of(job)
         pace = self.inventory.paces.get((OWN, job.id)) if job.is_live else None
-        waits, wait_code = ((awaited,), None) if awaited else self._waits_of(job)
+        waits, wait_code = self._waits_of(job)
+        if is_settling:
+            waits, wait_code = (_SETTLING.text,), _SETTLING
+        elif runner and runner.waiting_for:
+            waits, wait_code = (runner.waiting_for,), Why.of(WhyCode.AWAITS_SAVE)
         return JobView(
             training=pace.training if pace else None,
             backup_node=backup_node,
@@ -809,6 +812,7 @@ class WorkloadManager:
             return  # stopped or migrated since it was scheduled
         except StorageError as failed:
             self.waits = {**self.waits, job.id: (f"cannot persist the job's start: {failed}",)}
+            self._wait_codes = {**self._wait_codes, job.id: Why.of(WhyCode.NOT_PERSISTED)}
             return
         job = self.find(job.id)
         self._notify("started", job, ", ".join(f"GPU {uuid}" for uuid in job.gpus) or "no GPU")

@@ -39,11 +39,22 @@ class WhyCode(Code):
     AWAITS_JOBS = "awaits-jobs", "waits for other jobs to end"
     AWAITS_RETRY = "awaits-retry", "waits to try again"
     AWAITS_PREEMPTION = "awaits-preemption", "waits to preempt other jobs"
+    AWAITS_PEERS = "awaits-peers", "checking other nodes before it starts"
+    AWAITS_BACKUP = "awaits-backup", "waits until another node has a copy of the job"
+    AWAITS_OWNERSHIP = "awaits-ownership", "the node has no confirmation that it still owns the job"
+    AWAITS_REPLACEMENT = "awaits-replacement", "is a copy that is to replace another job"
+    AWAITS_FOLDER = "awaits-folder", "one of its folders is not responding"
+    AWAITS_MIGRATION = "awaits-migration", "is being moved to another node"
+    AWAITS_SAVE = "awaits-save", "waiting for the job to save its progress"
+    AWAITS_RESULT = "awaits-result", "the command has exited; its result follows within 2 s"
+    NEEDS_UPGRADE = "needs-upgrade", "sets a field that its node's agent does not support"
+    NOT_PERSISTED = "not-persisted", "the node cannot persist the job's start"
     USER_LIMIT = "user-limit", "its user holds as many GPUs as the limit allows"
     SWEEP_LIMIT = "sweep-limit", "as many jobs of its sweep run as `--at-most` allows"
     NODE_CLOSED = "node-closed", "the node starts no job now"
     NODE_UNREACHABLE = "node-unreachable", "its node does not answer"
 
+    HAS_PROBLEM = "has-problem", "has a problem; `esnode job show` gives its user the details"
     GPU_LOST = "gpu-lost", "GPU {gpus} does not answer; the job may be stuck"
     GPU_FAULTY = "gpu-faulty", "GPU {gpus} has a fault; the job may be stuck"
     GPU_SHARED = "gpu-shared", "shares its GPU with other jobs: {other_count}"
@@ -76,6 +87,19 @@ class Why(NamedTuple):
             return _WORDINGS[self.code].format_map(dict(self.fields))
         except KeyError:
             return ""
+
+
+class Wait(NamedTuple):
+    """Why a job waits: the full text, which can hold names, and the code that stands for it."""
+
+    text: str
+    why: Why
+
+
+def coded_waits[Key](code: WhyCode, texts: Mapping[Key, str]) -> dict[Key, Wait]:
+    """Give the same code to the reasons of several jobs."""
+    why = Why.of(code)
+    return {key: Wait(text, why) for key, text in texts.items()}
 
 
 def without_names(code: str, fields: Mapping[str, object]) -> Why:

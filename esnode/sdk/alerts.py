@@ -133,8 +133,8 @@ NEXT_STEPS = {
     "power-brake": "Check the power supplies and feeds of {node}.",
     "power-shortage": "`esnode power explain {node}` names the budget or peak that limits the "
     "node; `esnode power capacity` for that rack or row shows what a larger one would gain.",
-    "gpu-fault": f"Run {_DRAIN}, with `--gpu N` for only that GPU. `esnode status` on the node "
-    "names the remedy.",
+    "gpu-fault": f"Run {_DRAIN}, with `--gpu {{gpu}}` for only that GPU. `esnode status` on the "
+    "node names the remedy.",
     "gpu-missing": "Read `esnode events` on {node}, then power-cycle it or reseat the GPU. If the "
     "GPU was removed on purpose, run `esnode node accept-gpus` there.",
     "driver-mismatch": f"Run {_DRAIN}, then reboot it. Until then keep its agent running: a new "
@@ -147,7 +147,7 @@ NEXT_STEPS = {
     "hardware-degraded": "Check the named part of {node}, and its cable or slot. For the NVLink "
     "fabric, check Fabric Manager or the switch trays. Jobs still run there, but may be slow.",
     "udp-blocked": "Allow UDP both ways between the cluster ports of this node and {node}.",
-    "gpu-ecc": f"Run {_DRAIN}, with `--gpu N` for only that GPU. Then reset the GPU.",
+    "gpu-ecc": f"Run {_DRAIN}, with `--gpu {{gpu}}` for only that GPU. Then reset the GPU.",
     "gpu-overheating": f"Check the fans and inlet temperature; {_DRAIN} moves the jobs.",
     "gpu-throttle": "For a power brake, check the supplies and feeds of {node}; else its cooling.",
     "controller-failing": "Read the log of {node}. Report it with `esnode diagnostics --bundle`.",
@@ -366,6 +366,7 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
                 subject,
                 KIND_TRAITS[kind].summary if kind in ROUTINE_KINDS else condition["message"],
                 age,
+                condition.get("gpu_index"),
             )
             if _can_ignore(node, condition):
                 alert["can_be_ignored"] = True
@@ -388,8 +389,11 @@ def make_alert(
     subject: str,
     message: str,
     age_seconds: float | None,
+    gpu_index: int | None = None,
 ) -> Alert:
     """Build an alert's document, with the next step for its code."""
+    # Gossip can lack a GPU's index. A drain also accepts the UUID, which is the alert's subject.
+    gpu = (subject or "INDEX") if gpu_index is None else gpu_index
     step = NEXT_STEPS.get(code)
     return {
         "severity": severity,
@@ -399,7 +403,7 @@ def make_alert(
         "subject": subject,
         "message": message,
         "age_seconds": age_seconds,
-        "next_step": step and step.format(node=node, rack=rack or "RACK"),
+        "next_step": step and step.format(node=node, rack=rack or "RACK", gpu=gpu),
     }
 
 

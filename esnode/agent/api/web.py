@@ -72,7 +72,8 @@ class Request:
         )
         self.path_params: dict[str, str] = scope.get("path_params", {})
         query = scope.get("query_string", b"").decode("latin-1")
-        self.query_params = dict(parse_qsl(query, keep_blank_values=True))
+        self.query_pairs = parse_qsl(query, keep_blank_values=True)
+        self.query_params = dict(self.query_pairs)
         self.client = _Address(*scope["client"]) if scope.get("client") else None
 
     async def body(self) -> bytes:

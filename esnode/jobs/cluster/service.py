@@ -41,6 +41,7 @@ from esnode.jobs.migration.replacement import Replacer
 from esnode.jobs.model.ids import JobId
 from esnode.jobs.model.job import Job
 from esnode.jobs.process.hung_folders import waiting_for_folders
+from esnode.model.coded_reasons import Wait, WhyCode, coded_waits
 from esnode.model.documents.migrations import SchedulerMigration
 from esnode.model.job_states import OWNED_PHASES, Phase
 
@@ -150,20 +151,20 @@ class ClusterJobService:
         if kind == "submitted" and self.is_sending:
             self.scheduler.wake()
 
-    def why_held_back(self) -> Mapping[JobId, str]:
+    def why_held_back(self) -> Mapping[JobId, Wait]:
         """Return jobs that must not start locally now, with reasons."""
         searching = self.scheduler.why_held_back() if self.is_sending else {}
         without_backup = self.backups.why_waiting()
         migrating = self.outbound.why_held_back()
         reasons = {  # a later reason overrides an earlier one
-            **self.exchange.why_held_back(),
-            **self.ownership.why_waiting(),
-            **self.outbound.copies.why_waiting(),
-            **without_backup,
-            **searching,
-            **waiting_for_folders(self.outbound.work.job_table),
-            **self.predecessors.why_waiting(),
-            **migrating,
+            **coded_waits(WhyCode.AWAITS_PEERS, self.exchange.why_held_back()),
+            **coded_waits(WhyCode.AWAITS_OWNERSHIP, self.ownership.why_waiting()),
+            **coded_waits(WhyCode.AWAITS_REPLACEMENT, self.outbound.copies.why_waiting()),
+            **coded_waits(WhyCode.AWAITS_BACKUP, without_backup),
+            **coded_waits(WhyCode.AWAITS_PEERS, searching),
+            **coded_waits(WhyCode.AWAITS_FOLDER, waiting_for_folders(self.outbound.work.job_table)),
+            **coded_waits(WhyCode.AWAITS_JOBS, self.predecessors.why_waiting()),
+            **coded_waits(WhyCode.AWAITS_MIGRATION, migrating),
         }
         closed = why_closed(self.peers)
         if closed:
@@ -172,7 +173,7 @@ class ClusterJobService:
                 for job in self.outbound.work.job_table.held(Phase.QUEUED)
                 if not self.outbound.why_paused(job.id)  # after a failed migration, restart locally
             ]
-            return {**dict.fromkeys(queued, closed), **reasons}
+            return coded_waits(WhyCode.NODE_CLOSED, dict.fromkeys(queued, closed)) | reasons
         return reasons
 
     def conditions(self) -> Iterator[Condition]:

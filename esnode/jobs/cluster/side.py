@@ -10,6 +10,7 @@ from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.placement.rules.patience import NodeSpeed
 from esnode.jobs.placement.rules.queue_report import Group
+from esnode.model.coded_reasons import Wait
 
 # ruff: noqa: D102  # the protocol describes each method
 
@@ -52,7 +53,7 @@ class InCluster:
     def note_freed_capacity(self) -> None:
         self._service.handle_job_event("released")
 
-    def why_held_back(self) -> Mapping[JobId, str]:
+    def why_held_back(self) -> Mapping[JobId, Wait]:
         return self._service.why_held_back()
 
     def wait_reason(self, job: Job, local_reason: str) -> str:

@@ -9,6 +9,7 @@ from esnode.jobs.model.job import Job, Owner
 from esnode.jobs.model.spec import JobSpec
 from esnode.jobs.placement.rules.patience import NodeSpeed
 from esnode.jobs.placement.rules.queue_report import Group
+from esnode.model.coded_reasons import Wait
 
 
 class ClusterSide(Protocol):
@@ -42,7 +43,7 @@ class ClusterSide(Protocol):
 
     # A waiting job
 
-    def why_held_back(self) -> Mapping[JobId, str]:
+    def why_held_back(self) -> Mapping[JobId, Wait]:
         """Return the jobs that must not start here now, such as migrating jobs, with the reason."""
 
     def wait_reason(self, job: Job, local_reason: str) -> str:
@@ -114,7 +115,7 @@ class Standalone:
     def note_freed_capacity(self) -> None:
         pass
 
-    def why_held_back(self) -> Mapping[JobId, str]:
+    def why_held_back(self) -> Mapping[JobId, Wait]:
         return {}
 
     def wait_reason(self, job: Job, local_reason: str) -> str:

@@ -318,20 +318,21 @@ class LocalScheduler:
         """Select the queued jobs that a pass considers."""
         candidates = _Candidates([], {}, {}, {})
         limited = self.queue.why_limited()
-        held_back = {**limited, **self.queue.cluster.why_held_back()}
+        held_back = self.queue.cluster.why_held_back()
         by_group: dict[str, list[JobId]] = {}
         for job in sorted(job_table.held(Phase.QUEUED), key=queue_age_key):
             place = self.queue.place_of(job.id)
             alike = by_group.setdefault(place[0].key, []) if place else []
             if reason := job.unknown_fields_reason:
                 candidates.waits[job.id] = (reason,)
-            elif job.id in held_back:
-                candidates.waits[job.id] = (held_back[job.id],)
-                if job.awaits_predecessors:
-                    candidates.codes[job.id] = _AWAITS_JOBS
-                elif held_back[job.id] == limited.get(job.id):
-                    is_at_most = job.id in self.queue.at_most.reasons
-                    candidates.codes[job.id] = _SWEEP_LIMIT if is_at_most else _USER_LIMIT
+                candidates.codes[job.id] = Why.of(WhyCode.NEEDS_UPGRADE)
+            elif wait := held_back.get(job.id):
+                candidates.waits[job.id] = (wait.text,)
+                candidates.codes[job.id] = wait.why
+            elif job.id in limited:
+                candidates.waits[job.id] = (limited[job.id],)
+                is_at_most = job.id in self.queue.at_most.reasons
+                candidates.codes[job.id] = _SWEEP_LIMIT if is_at_most else _USER_LIMIT
             elif job.awaits_predecessors:
                 candidates.waits[job.id] = ("waits for other jobs",)
                 candidates.codes[job.id] = _AWAITS_JOBS

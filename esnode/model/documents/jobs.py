@@ -81,6 +81,9 @@ class JobSummary(_JobFields):
     """Whether an ended job has files in its private directory. Null outside the node's list, for
     other jobs, and if the disk does not answer."""
     waits: list[str]
+    wait_code: NotRequired[str | None]
+    """The code of the first of `waits`."""
+    wait_fields: NotRequired[dict[str, int | str]]
     trouble: str
     is_preemptible: bool | None
     gpus: list[str]

@@ -7,7 +7,7 @@ from cluster.status.conditions import ConditionKind
 from esnode.base.inputs.ranges import range_list
 from esnode.model.documents.cluster import MemberStatus
 from esnode.model.documents.gpus import GpuRow
-from esnode.model.job_states import GpuAvailability, GpuUse
+from esnode.model.job_states import FAILED_GPU_STATES, GpuAvailability, GpuUse
 from esnode.views.text.cluster_text import count, figure, find
 
 _USERS_MAX = 6
@@ -39,6 +39,11 @@ def ignored_text(gpu: GpuRow) -> str:
 def drain_text(gpu: GpuRow) -> str:
     """Say that an operator has drained a GPU, and why; empty for any other GPU."""
     return f"{gpu['drain']}: {gpu.get('drain_reason')}" if "drain" in gpu else ""
+
+
+def is_overheating(gpu: GpuRow) -> bool:
+    """Whether heat is a GPU's most important state. Its cap may only be the reaction to that."""
+    return gpu["state"] not in FAILED_GPU_STATES and gpu["uuid"] in hot_gpus(None, [gpu])
 
 
 def hot_gpus(node: MemberStatus | None, gpus: Iterable[GpuRow] = ()) -> set[str]:

@@ -7,13 +7,15 @@ from esnode.base.text import room_size, short_duration
 from esnode.model.documents.gpus import ClusterGpus, GpuRow
 from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text.cluster_text import Units, cell_text
-from esnode.views.text.free_gpus import drain_text, ignored_text, state_word
+from esnode.views.text.free_gpus import drain_text, ignored_text, is_overheating, state_word
 from esnode.views.text.tables import fields
 from esnode.views.text.tables.columns import ALWAYS, Column
 
 
 def _state_text(gpu: GpuRow, units: Units) -> str:
-    """Format a GPU's state. A GPU that a job occupies but does not use is `busy` in JSON."""
+    """Format a GPU's state. In JSON, heat and the time without use have their own keys."""
+    if is_overheating(gpu):
+        return "overheating"
     if gpu.get("unused_seconds") and gpu["state"] in GPU_STATES_IN_USE:
         return f"unused {short_duration(gpu['unused_seconds'])}"
     return cell_text(state_word(gpu))

@@ -18,6 +18,9 @@ _LIST_CHOICES = {
 }
 """The pages that are lists, with the values of their parameter `show`, the default first."""
 _TEXT_CHARACTERS_MAX = 400
+_TRAIL_PAGES_MAX = 8
+_FIRST_PAGE = "first"
+"""Stands for the first page in a trail."""
 
 
 class Address(NamedTuple):
@@ -39,6 +42,8 @@ class Address(NamedTuple):
     """Of the job list: only the names that contain this text, or match this pattern."""
     cursor: str = ""
     """Of the job list: where the previous page ended."""
+    trail: str = ""
+    """Of the job list: the cursors of the last few pages, because a cursor only leads forward."""
     before: int = 0
     """Of the event list: only events before this Unix time in milliseconds."""
 
@@ -66,6 +71,7 @@ class Address(NamedTuple):
                 user=of_jobs.get("user", ""),
                 name=of_jobs.get("name", "").strip()[:SEARCH_CHARACTERS_MAX],
                 cursor=of_jobs.get("cursor", ""),
+                trail=of_jobs.get("trail", ""),
                 before=int(before) if before.isascii() and before.isdecimal() else 0,
             )
         if texts.get("job"):
@@ -84,6 +90,20 @@ class Address(NamedTuple):
         if self.page in ("cluster", "rack"):
             options["map"] = self.measure
         return link(**(options | subject | option))
+
+    def next_page(self, show: str, cursor: str) -> str:
+        """Link to the following page of a job list."""
+        trail = [*self.trail.split(), self.cursor or _FIRST_PAGE][-_TRAIL_PAGES_MAX:]
+        return self.with_option(show=show, cursor=cursor, trail=" ".join(trail))
+
+    def previous_page(self) -> str:
+        """Link to the preceding page of a job list; empty if the trail has run out."""
+        if not self.trail.split():
+            return ""
+        *trail, cursor = self.trail.split()
+        return self.with_option(
+            cursor="" if cursor == _FIRST_PAGE else cursor, trail=" ".join(trail)
+        )
 
 
 def link(**query: str | None) -> str:

@@ -72,16 +72,18 @@ def _risen_at_end(line: list[Point], period: Period, lag_seconds: float) -> list
 
 
 def without_false_breaches(
-    draws: Sequence[Point], recorded_bounds: Stored, bound: Sequence[Point]
+    draws: Sequence[Point], recorded_bounds: Stored, bound: Sequence[Point], fine_draws: Stored
 ) -> list[Point]:
-    """Interrupt a minute's draw where a lower bound covered only a part of that minute.
+    """Replace a minute's draw where a lower bound covered only a part of that minute.
 
+    The line follows `fine_draws` there, and is interrupted if those were not recorded.
     A draw above the bound that was recorded with it is a real breach, and stays.
     """
     steps = [at for (_, before), (at, after) in pairwise(bound) if before != after]
     recorded = sorted(recorded_bounds.points, key=_time)
     line: list[Point] = []
-    for at, watts in _split(draws, *steps):
+    pieces = _split(draws, *steps)
+    for (at, watts), (until, _) in zip(pieces, [*pieces[1:], *pieces[-1:]], strict=True):
         own_bound, present_bound = _value_at(recorded, at), _value_at(bound, at)
         is_false = (
             watts is not None
@@ -90,8 +92,23 @@ def without_false_breaches(
             and (own_bound is None or watts <= own_bound)
             and at < draws[-1][0]  # the last point is the present reading
         )
-        line.append((at, None if is_false else watts))
+        line += _finer(fine_draws, at, until) if is_false else [(at, watts)]
     return line
+
+
+def _finer(fine: Stored, start: float, end: float) -> list[Point]:
+    """Return the points of a period, with a gap wherever a step was not recorded."""
+    points: list[Point] = []
+    covered_until = start
+    for at, watts in fine.points:
+        if start - fine.step_seconds < at < end:
+            if at > covered_until + fine.step_seconds:
+                points.append((covered_until, None))
+            points.append((max(at, start) if points else start, watts))
+            covered_until = at + fine.step_seconds
+    if not points or end > covered_until + fine.step_seconds:
+        points.append((covered_until, None))
+    return points
 
 
 def _split(points: Sequence[Point], *times: float) -> list[Point]:

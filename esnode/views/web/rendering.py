@@ -23,14 +23,15 @@ from esnode.model.documents.cluster import ClusterSummary, DomainSummary
 from esnode.model.documents.gpus import GpuRow
 from esnode.model.documents.jobs import ClusterJob
 from esnode.model.domain_draw import highest_ratio, used_ratio
+from esnode.model.hidden_names import HIDDEN
 from esnode.model.job_states import GPU_STATES_IN_USE
 from esnode.views.text.cluster_text import long_watts, partial_count, quantity
 from esnode.views.text.free_gpus import (
     counts_text,
     drain_text,
     health_text,
-    hot_gpus,
     ignored_text,
+    is_overheating,
     state_word,
 )
 from esnode.views.text.gpus import sharing_text
@@ -72,6 +73,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         auto_reload=False,
     )
     environment.globals.update(
+        HIDDEN=HIDDEN,
         link=link,
         asset=lambda name: link(asset=name, v=f"{zlib.crc32(assets[name]):08x}"),
         power_bar=power_bar,
@@ -144,7 +146,7 @@ def _gpu_badge(gpu: GpuRow) -> tuple[str, str]:
     level = _STATE_LEVELS.get(word, "info")
     if level == "critical":
         return level, word
-    if gpu["uuid"] in hot_gpus(None, [gpu]):
+    if is_overheating(gpu):
         return "critical" if gpu.get("thermal_level") == "critical" else "warning", "overheating"
     if gpu.get("unused_seconds") and gpu["state"] in GPU_STATES_IN_USE:
         return "warning", "unused"

@@ -229,7 +229,9 @@ def test_job_waits_until_released_gpus_are_resumed(agent: AgentProcess) -> None:
         return esnode(agent, "job", "list", "--all")
 
     esnode(agent, "job", "submit", "--name", "waits", "--gpus", "1", "--", "true")
-    wait_until(lambda: "2 do not answer" in jobs(), seconds=30, why="it says what it waits for")
+    wait_until(
+        lambda: "2 are not responding" in jobs(), seconds=30, why="it says what it waits for"
+    )
 
     assert release(agent, "--resume").returncode == 0
     wait_until(lambda: "succeeded" in jobs(), seconds=20, why="it runs")

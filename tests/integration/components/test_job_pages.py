@@ -244,3 +244,41 @@ async def test_bad_query_gets_one_error_that_names_its_key(query):
     error = (await ListedCluster().document(query))["error"]
 
     assert error.startswith(query.partition("=")[0] + ": ")
+
+
+async def test_repeated_state_keys_add_up(cluster):
+    repeated = await cluster.document("state=failed&state=queued")
+
+    assert {job["state"] for job in repeated["jobs"]} == {"failed", "queued"}
+
+
+async def test_unknown_node_is_an_error_and_an_idle_node_is_not():
+    cluster = ListedCluster()
+
+    assert "no node named 'n9'" in (await cluster.document("node=n9"))["error"]
+    assert (await cluster.document("node=n2"))["jobs"] == []
+
+
+async def test_search_finds_a_job_by_its_id(cluster):
+    job = next(job for job in cluster.records() if job.name == "seed-7")
+
+    for text in (job.id, job.id[-8:]):
+        found = (await cluster.document(f"all=1&name={text}"))["jobs"]
+        assert [row["id"] for row in found] == [job.id]
+
+
+async def test_previous_links_lead_back_through_the_same_pages(cluster):
+    def query_of(markup, label):
+        return html.unescape(re.search(rf'href="\?([^"]*)">{label} page<', markup)[1])
+
+    def rows(markup):
+        return re.findall(r'<tr id="(ended-[^"]*)"', markup)
+
+    first = await cluster.html("view=jobs&show=ended")
+    second = await cluster.html(query_of(first, "Next"))
+    third = await cluster.html(query_of(second, "Next"))
+    second_again = await cluster.html(query_of(third, "Previous"))
+    first_again = await cluster.html(query_of(second_again, "Previous"))
+
+    assert rows(second_again) == rows(second) != rows(first) == rows(first_again)
+    assert "Previous page" not in first_again

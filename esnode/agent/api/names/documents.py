@@ -19,7 +19,7 @@ _JOB = (
     "state phase result stopped_state last_state scheduler limited_by engine kind node node_name "
     "submitted_at started_at ended_at expected_start_at progress_lost_at promised_by oom_warning "
     "gpus replaces from_node to_node to_node_id backup_node "
-    "why_code reason_code requeued_at"
+    "why_code reason_code wait_code requeued_at"
 )
 _EVENT = "kind code node seen_by before after at subject_id step record"
 _INCIDENT = "symptom root_cause node gpu_id gpus"
@@ -41,7 +41,7 @@ SAFE_KEYS = {
     "JobConflict": "phase",
     "JobDirectory": "",
     "JobLocation": "phase node node_name from_node to_node to_name progress_lost_at",
-    "JobReadiness": "state",
+    "JobReadiness": "state code",  # the code of an error response
     "LoggedRecord": "written_at",
     "MigrationRow": "cause outcome step job decision to_node to_name began_at ended_at down_since",
     "OtherWorkload": "kind gpus",
@@ -65,7 +65,7 @@ _OWNER_TYPES = ("OtherWorkload", "ProcessOwnerRow", "WorkRow")
 """Their `name` identifies a job in the same way."""
 _MIXED_KEYS = ("subject", "target", "about", "jobs")
 """These can hold a job's name, or else the ID of a job or a GPU."""
-_CODED_KEYS = {"why": "why", "why_not_free": "why", "reason": "reason"}
+_CODED_KEYS = {"why": "why", "why_not_free": "why", "reason": "reason", "waits": "wait"}
 """For each text that can have a code, the prefix of the keys of that code and its fields."""
 NAMING_KEYS = {
     "ClusterJobList": "warning",
@@ -119,7 +119,9 @@ def _coded_texts(document: dict[str, Any]) -> dict[str, Any]:
     for key, prefix in _CODED_KEYS.items():
         if document.get(key) and (code := document.get(f"{prefix}_code")):
             why = coded_reasons.without_names(code, document.get(f"{prefix}_fields", {}))
-            result |= {key: why.text or HIDDEN, f"{prefix}_fields": dict(why.fields)}
+            text = why.text or HIDDEN
+            result[key] = [text] if isinstance(document[key], list) else text
+            result[f"{prefix}_fields"] = dict(why.fields)
     return result
 
 

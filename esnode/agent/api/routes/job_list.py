@@ -13,6 +13,7 @@ from esnode.agent.api.web import (
     Response,
     error_response,
 )
+from esnode.base.inputs.errors import shortened
 from esnode.base.inputs.names import fold_name
 from esnode.base.thread_pools import thread_pool
 from esnode.federation.peers import PeerRequestFailed
@@ -44,6 +45,12 @@ def add_job_list_route(app: App, lister: JobLister) -> None:
             listing = await lister.list_jobs(wanted, rack=rack, node=node)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, refusal_code(str(failed)))
+        # A removed node can still have jobs, and a starting agent does not know every member yet.
+        if node and not (listing.nodes or listing.is_discovering):
+            members = filter(None, (lister.peers.own(), *lister.peers.others()))
+            if all(member.name != node for member in members):
+                message = f"There is no node named {shortened(node)!r}; see `esnode nodes`."
+                return error_response(message, 404, "no-node")
         return await _described(listing)
 
 
@@ -95,7 +102,9 @@ def _wanted_jobs(request: Request) -> JobListRequest:
 
 
 def _words(request: Request, key: str) -> tuple[str, ...]:
-    words = sorted(set(request.query_params.get(key, "").split(",")) - {""})
+    """Return a filter's values, which are separated by commas or given with repeated keys."""
+    texts = (text for name, text in request.query_pairs if name == key)
+    words = sorted({word for text in texts for word in text.split(",")} - {""})
     if len(words) > FILTER_WORDS_MAX:
         raise BadRequest(f"{key}: pass at most {FILTER_WORDS_MAX} values")
     return tuple(words)

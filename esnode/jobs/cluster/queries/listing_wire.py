@@ -42,7 +42,7 @@ from esnode.jobs.model.end_reason import why_ended
 from esnode.jobs.model.gpu_use import GpuUseTotals
 from esnode.jobs.model.job import Job
 from esnode.jobs.model.list_filter import FILTER_WORDS_MAX, SEARCH_CHARACTERS_MAX
-from esnode.model.coded_reasons import Why
+from esnode.model.coded_reasons import Why, WhyCode
 from esnode.model.documents.jobs import HeldJobBackup, ListedJobRow
 from esnode.model.job_states import JobState, Phase
 from esnode.model.readings.clock_causes import SlowestGpu
@@ -338,7 +338,7 @@ def listed(view: JobView) -> ListedJob:
         started_unix_seconds=_whole(job.started_unix_seconds),
         ended_unix_seconds=_whole(job.shown_end_unix_seconds),
         why=printable(_shortened(reason)),
-        coded_why=None if view.error else view.wait_code or why_ended(job),
+        coded_why=Why.of(WhyCode.HAS_PROBLEM) if view.error else view.wait_code or why_ended(job),
         requeued_unix_seconds=_whole(_requeued_unix_seconds(job)),
         is_preempted=job.phase is Phase.QUEUED and job.promised_by_unix_seconds > 0,
         is_cancelled=job.is_cancelled,

@@ -12,6 +12,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
+from cluster.base.ids import SHORT_CHARACTERS
 from cluster.base.structs import replace
 from esnode.jobs.cluster.queries.listing_wire import (
     LAST_RANK,
@@ -127,7 +128,9 @@ def filtered[Row](entries: Iterable[Entry[Row]], request: JobListRequest) -> lis
         found = [entry for entry in found if entry.states in kinds]
     if request.name:
         names = names_found(request.name, {entry.name for entry in found})
-        found = [entry for entry in found if entry.name in names]
+        # Lists show the end of an ID. Shorter texts would match unrelated jobs.
+        id_end = request.name.lower() if len(request.name) >= SHORT_CHARACTERS else ()
+        found = [one for one in found if one.name in names or one.position.job.endswith(id_end)]
     found.sort(key=_position)
     return found
 

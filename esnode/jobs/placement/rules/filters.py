@@ -231,7 +231,7 @@ def _short(
 def unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> GpuRefusal | None:
     """Return why the GPU would be rejected even if idle."""
     if not gpu.is_up:
-        return GpuRefusal("does", "not answer")
+        return GpuRefusal("is", "not responding")
     if request.gpu_models and not matches_model(request.gpu_models, gpu.model):
         return GpuRefusal("is", f"the wrong model ({gpu.model})")
     if request.gpu_memory_bytes:

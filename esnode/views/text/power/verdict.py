@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from esnode.base.text import counted, duration, percent
 from esnode.model.documents.cluster import DomainSummary
 from esnode.model.documents.verdict import RackVerdict, VerdictCause, VerdictJob
+from esnode.model.hidden_names import HIDDEN
 from esnode.model.readings.clock_causes import HARDWARE_CAUSES
 from esnode.views.text.cluster_text import Painter, Units, cell_text, long_watts, plain
 from esnode.views.text.power.cause import cause_remedy, cause_text, down_text, limit_source_text
@@ -246,5 +247,7 @@ def _counted(verdict: RackVerdict, count: int, noun: str) -> str:
 
 
 def _job_text(job: VerdictJob) -> str:
+    if job["name"] == HIDDEN:
+        return f"a job on {cell_text(job['node'])}"
     user = f" ({cell_text(job['user'])})" if job["user"] else ""
     return f"{cell_text(job['name'])}{user} on {cell_text(job['node'])}"

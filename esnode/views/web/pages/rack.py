@@ -197,8 +197,9 @@ def _with_exact_limits(
     recorded = stored_series(minutes, series.BOUND)
     has_minutes = recorded.points or stored_series(minutes, series.NO_BOUND).points
     points = with_limits(bound.points, periods, recorded.step_seconds)
+    fine = stored_series(scene.document_of("demand", DEMAND), record.RACK_DRAW)
     return bound._replace(points=points), [
-        line._replace(points=without_false_breaches(line.points, recorded, points))
+        line._replace(points=without_false_breaches(line.points, recorded, points, fine))
         if has_minutes
         else line
         for line in draws

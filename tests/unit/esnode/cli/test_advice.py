@@ -98,11 +98,11 @@ def test_reasons_that_differ_only_in_figures_hide_no_other_reason():
 
 
 def test_allocated_gpus_do_not_hide_a_faulty_one():
-    reasons = [*(allocated(f"job{at}") for at in range(7)), GpuRefusal("does", "not answer")]
+    reasons = [*(allocated(f"job{at}") for at in range(7)), GpuRefusal("is", "not responding")]
 
     refusal = too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons)
 
-    assert refusal.line.endswith("7 are allocated to 7 jobs, 1 does not answer")
+    assert refusal.line.endswith("7 are allocated to 7 jobs, 1 is not responding")
 
 
 def test_full_nodes_are_summed_up_unless_one_has_another_reason():

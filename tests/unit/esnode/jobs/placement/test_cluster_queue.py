@@ -33,6 +33,7 @@ from esnode.jobs.placement.rules.queue_report import (
     QueueReport,
     WaitingJob,
 )
+from esnode.model.coded_reasons import WhyCode, coded_waits
 from esnode.model.readings.gpu import GpuProcess
 from esnode.views.text.jobs.queue import queue_sentences
 from tests.support.builders.gpu_machines import gpu, machine
@@ -88,7 +89,9 @@ def test_gpu_that_a_peer_does_not_take_goes_to_the_next_job(step_seconds):
 
 def test_later_job_does_not_overtake_one_that_is_still_searching():
     scheduler = scheduler_beside(QueueReport())
-    scheduler.queue.cluster.why_held_back = lambda: {JOB: "searching"}
+    scheduler.queue.cluster.why_held_back = lambda: coded_waits(
+        WhyCode.AWAITS_PEERS, {JOB: "searching"}
+    )
 
     assert started(scheduler, JobTable([submitted(), submitted(OTHER, at=NOW + 1)])) == []
 

@@ -113,7 +113,7 @@ def test_gpu_assigned_in_the_journal_is_not_free_even_if_idle():
 def test_unresponsive_gpu_is_not_assigned():
     silent = GpuState(uuid="GPU-0", index=0, is_up=False, reason="lost")
 
-    assert "not answer" in waits_of(
+    assert "not responding" in waits_of(
         make_scheduler().decide(job_table(submitted()), machine(silent), NOW)
     )
 

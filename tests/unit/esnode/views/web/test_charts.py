@@ -245,6 +245,19 @@ async def test_limit_that_no_whole_minute_had_is_drawn_and_looks_like_no_breach(
     assert [value_at("draw", at) for at in times] == [3370, None, None, 3370]
 
 
+async def test_finer_record_gives_the_draw_during_a_short_limit(value_at):
+    served = served_with({series.MINUTE_DRAW: [3370] * 8, series.BOUND: [4000] * 8})
+    start_ms = 1000 * (unix_seconds() - 8 * STEP_SECONDS)
+    points = [(start_ms + 1000 * seconds, 2400) for seconds in range(198, 236, 6)]
+    fine = {"name": record.RACK_DRAW, "labels": {}, "points": points}
+    served["/v1/demand"] = {"series": [fine], "step_ms": 6000}
+
+    await pages_of(with_limit(served, 200, 260, 2500)).html("rack=r01")
+
+    times = (195, 205, 230, 255, 265)
+    assert [value_at("draw", at) for at in times] == [3370, 2400, 2400, None, 3370]
+
+
 async def test_limit_before_the_first_recorded_budget_looks_like_no_breach(value_at):
     served = served_with({series.MINUTE_DRAW: [3370] * 8, series.NO_BOUND: [1] * 8})
     start_ms = 1000 * (unix_seconds() - 8 * STEP_SECONDS)

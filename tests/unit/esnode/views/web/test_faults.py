@@ -2,10 +2,14 @@
 
 import re
 
+import pytest
+
 from cluster.base.structs import replace
 from cluster.status.condition_wire import decode_conditions, encode_conditions
 from cluster.status.conditions import Condition, ConditionKind
+from cluster.status.gpu_facts import GpuFacts
 from cluster.status.model import ADJUSTED, RackBudgetSummary
+from esnode.agent.api.names.documents import without_names
 from esnode.federation.events import ClusterEvents
 from esnode.federation.status.document import ReportedNodeState
 from esnode.insights.accounting.report import build_report
@@ -14,12 +18,15 @@ from esnode.jobs.cluster.queries.listing_wire import listed
 from esnode.jobs.cluster.queries.work_digest import work_digest
 from esnode.jobs.document import JobView
 from esnode.jobs.model.job import Job
+from esnode.model.documents.cluster import ClusterStatus
 from esnode.model.job_states import Phase
 from esnode.model.readings.clock_causes import SlowestGpu
 from esnode.model.readings.gpu_labels import with_gpu_named
 from esnode.model.readings.ignoring.entries import IgnoredConditions
-from esnode.sdk.alerts import make_alert
+from esnode.sdk.alerts import list_alerts, make_alert
 from esnode.views.text.alerts import alert_text
+from esnode.views.text.cluster_text import Units
+from esnode.views.text.gpus import CLUSTER_GPU_COLUMNS
 from esnode.views.text.power.verdict import slowdown_text
 from tests.support.builders.cluster_known import STATE, describe_cluster, known, member
 from tests.support.builders.job_records import JOB, SPEC
@@ -155,3 +162,28 @@ async def test_dark_rack_counts_no_gpus():
     text = visible_text(await pages_of(served).html("rack=r01"))
 
     assert "GPUs busy - No node reports its GPUs." in text
+
+
+def test_advice_for_a_faulty_gpu_names_that_gpu():
+    fault = replace(Condition.of(ConditionKind.GPU_FAULT, "Xid 79", UUID), gpu=GpuFacts(3))
+
+    for condition, gpu in ((fault, "3"), (replace(fault, gpu=None), UUID)):
+        alerts = list_alerts(served_with_peer(conditions=(condition,))["/v1/cluster"])
+        (step,) = (alert["next_step"] for alert in alerts if alert["code"] == "gpu-fault")
+        assert f"`--gpu {gpu}`" in step
+
+
+@pytest.mark.parametrize(("state", "shown"), [("capped", "overheating"), ("faulty", "faulty")])
+def test_table_of_gpus_shows_heat_before_the_cap_that_it_causes(state, shown):
+    (column,) = (column for column in CLUSTER_GPU_COLUMNS if column.name == "STATE")
+
+    assert column.write({"uuid": UUID, "state": state, "thermal_level": "hot"}, Units.AUTO) == shown
+
+
+async def test_slowest_job_with_a_hidden_name_is_only_a_job():
+    row = listed(JobView(job=Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=SPEC)))
+    served = served_with_peer(work=work_digest([replace(row, speed_percent=60, limited_by="rack")]))
+    served["/v1/cluster"] = without_names(served["/v1/cluster"], ClusterStatus)
+
+    assert "slower A job on n2, capped" in visible_text(await pages_of(served).html())
+    assert ": a job on n2, " in slowdown_text(served["/v1/cluster"]["racks"][0]["verdict"])

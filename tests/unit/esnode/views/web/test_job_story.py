@@ -9,13 +9,15 @@ from esnode.insights.accounting.usage import Consumer, Usage, UsagePage, UsageQu
 from esnode.jobs.cluster.queries.held_rows import held_job
 from esnode.jobs.cluster.queries.listing_wire import describe_listed, listed
 from esnode.jobs.cluster.recovery.recovery import HeldBackup
-from esnode.jobs.document import JobView
+from esnode.jobs.document import JobView, summarize
 from esnode.jobs.inventory.faulty_gpus import FaultyGpus
 from esnode.jobs.migration.job_wire import decode_job, encode_job
 from esnode.jobs.model.outcome import AttemptEnd, attempt_end_record
 from esnode.jobs.model.records import Result, Resumed, Stopped
 from esnode.jobs.model.state import JobTable
 from esnode.jobs.model.time_limits import time_limit_reason
+from esnode.model.coded_reasons import Why, WhyCode
+from esnode.model.documents.jobs import JobReadiness, JobSummary
 from esnode.model.routes.jobs import CLUSTER_JOBS
 from esnode.views.text.jobs.table import missing_jobs
 from tests.support.builders import job_backups
@@ -255,3 +257,17 @@ async def test_each_job_of_a_shared_gpu_is_a_link_with_its_user(hides_names):
     assert f"{first} (user0), {second} (user1)" in visible_text(markup)
     assert 'href="?job=00000001"' in markup
     assert "8.0 GiB left, which a waiting job keeps from the jobs behind it" in visible_text(markup)
+
+
+def test_caller_without_names_reads_why_a_job_waits_in_its_nodes_list():
+    wait = Why.of(WhyCode.AWAITS_FOLDER)
+    job = JobTable([submitted()]).get(JOB)
+    summary = summarize(JobView(job=job, waits=("/home/ada does not answer",), wait_code=wait))
+
+    assert without_names(summary, JobSummary)["waits"] == [wait.text]
+
+
+def test_caller_without_names_gets_the_code_of_a_failed_readiness_probe():
+    error = {"error": "no job 'secret' on this node", "code": "no-job"}
+
+    assert without_names(error, JobReadiness) == {"error": "(hidden)", "code": "no-job"}

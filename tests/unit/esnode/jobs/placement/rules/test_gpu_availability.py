@@ -81,7 +81,7 @@ def test_shared_gpu_shows_its_real_room_while_a_job_waits_for_it():
 @pytest.mark.parametrize(
     ("values", "public_text"),
     [
-        ({"is_up": False}, "the GPU does not answer"),
+        ({"is_up": False}, "the GPU is not responding"),
         ({"is_taking_work": False, "away_reason": "for ada"}, WhyCode.GPU_EXCLUDED.meaning),
         ({"holders": ("a",), "holder_name": "ada", "is_set_aside": True}, "reserved for (hidden)"),
     ],

@@ -95,7 +95,7 @@ def test_ineligible_node_gives_a_reason(
             "does not report usage",
             id="nothing is known",
         ),
-        pytest.param({}, {"is_up": False}, "does not answer", id="down"),
+        pytest.param({}, {"is_up": False}, "is not responding", id="down"),
         pytest.param(
             {},
             {"is_taking_work": False, "away_reason": "cools down"},
@@ -161,7 +161,7 @@ def test_gpu_refusal_reasons_are_aggregated() -> None:
 
     line = fit(need(gpu_count=4), place).refusals[0].line
 
-    others = "2 are allocated to a, 1 does not answer"
+    others = "2 are allocated to a, 1 is not responding"
     assert line == f"needs 4 GPUs, and 1 of 4 is free: {others}"
 
 
