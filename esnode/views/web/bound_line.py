@@ -33,6 +33,19 @@ def limit_periods(limits: Iterable[LimitDocument], rack: str, now: float) -> lis
     ]
 
 
+def without_mixed_steps(bound: Stored) -> Stored:
+    """Remove the means of an old and a new bound, which were never in force.
+
+    Such a step gets the higher bound, because its draw may have been allowed by that.
+    """
+    points = list(bound.points)
+    for index in range(1, len(points) - 1):
+        (_, before), (at, watts), (_, after) = bound.points[index - 1 : index + 2]
+        if before and watts and after and min(before, after) < watts < max(before, after):
+            points[index] = at, max(before, after)
+    return bound._replace(points=points)
+
+
 def refined(coarse: Stored, fine: Stored) -> Stored:
     """Replace a coarse series by a fine one, wherever that was recorded."""
     if not (coarse.points and fine.points):

@@ -98,6 +98,10 @@ def minutes_since(rack: PowerRack, start: float) -> list[list[float]]:
     return [point for one in found for point in one["points"] if point[0] > 1000 * start]
 
 
+def count_of(browser: Browser, selector: str) -> int:
+    return browser.evaluate("document.querySelectorAll(arguments[0]).length", selector)
+
+
 def visit(browser: Browser, rack: PowerRack, query: str, expected: str) -> None:
     for viewport, width in VIEWPORTS.items():
         browser.emulate(width=width, height=700)
@@ -109,6 +113,7 @@ def visit(browser: Browser, rack: PowerRack, query: str, expected: str) -> None:
     assert browser.errors() == []
 
 
+@pytest.mark.weekly
 def test_week_with_limits_restarts_and_gaps(rack: PowerRack) -> None:
     rack.run("power", "budget", "set", "r01", f"{BUDGET_WATTS}W", "--yes")
     restart_with_a_week_of_history(rack)
@@ -118,6 +123,10 @@ def test_week_with_limits_restarts_and_gaps(rack: PowerRack) -> None:
         for period in ("15m", "3h", "24h", "7d"):
             visit(browser, rack, f"rack=r01&period={period}", "Over in 3 min")
             assert browser.figure("rack:r01 highest budget") == "3.90 kW"
+        # The week's chart has a gap for the blackout, and for the outages that it can resolve.
+        assert count_of(browser, "#power .series.draw .line") >= 3
+        assert count_of(browser, "#power .series.budget .line") == 2
+        assert "Draw of the reporting nodes" in browser.text("#power")
         visit(browser, rack, "node=gpu-02&period=7d", "Means of each")
 
         # The restart leaves the finer record incomplete, so the chart is built from minutes.
@@ -133,6 +142,7 @@ def test_week_with_limits_restarts_and_gaps(rack: PowerRack) -> None:
             why="two minutes are stored",
         )
         visit(browser, rack, "rack=r01&map=heat", "The highest minute of each")
+        assert "Budget or limit 3.60 kW" in browser.text("#power")
 
 
 @pytest.mark.parametrize("rack", [("--power-control=observe",)], indirect=True, ids=["shadow"])
@@ -152,3 +162,4 @@ def test_lost_node_leaves_the_prediction_of_shadow_mode(rack: PowerRack) -> None
         visit(browser, rack, "node=gpu-02", "Last heard")
         assert "?." not in browser.text("main")
         visit(browser, rack, "rack=r01", "Predicted slowdown")
+        assert "gpu-02 u02 Silent" in browser.text("#slots")

@@ -136,6 +136,7 @@ def _describe_slot(
         is_observing = rack.is_shadow
         if not is_fixed:
             reason = f"see `esnode power status {domain_argument(slot.name)}`"
+    is_reporting = bool(fresh_report or rack)
     return {
         "slot": slot.name,
         "node": report.name if report else _listed_name(status, slot),
@@ -156,8 +157,9 @@ def _describe_slot(
         "epoch": None if account is None else list(account.row.epoch),
         "is_behind": slot.name in graded.late,
         "age_seconds": None if account is None else round(account.age_seconds, 1),
-        "why": OBSERVING_REASON if is_observing and (fresh_report or rack) else reason,
+        "why": OBSERVING_REASON if is_observing and is_reporting else reason,
         "is_observing": is_observing,
+        "is_reporting": is_reporting,
         "is_site_limited": fresh_report is not None and fresh_report.is_site_limited,
         "is_draw_modelled": is_draw_modelled(report),
         "is_draw_estimated": draw is not None

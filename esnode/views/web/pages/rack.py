@@ -25,7 +25,13 @@ from esnode.views.text.cluster_text import long_watts
 from esnode.views.text.power.currents import current_state, meter_notes, meter_title
 from esnode.views.text.power.limits import limit_facts
 from esnode.views.text.power.states import STATE_WORDS, headroom_parts, state_of_slot
-from esnode.views.web.bound_line import limit_periods, refined, with_limits, without_false_breaches
+from esnode.views.web.bound_line import (
+    limit_periods,
+    refined,
+    with_limits,
+    without_false_breaches,
+    without_mixed_steps,
+)
 from esnode.views.web.charts import Chart, Line, draw_lines, time_chart
 from esnode.views.web.gpu_map import gpu_map
 from esnode.views.web.headline import rack_headline, work_of
@@ -221,9 +227,10 @@ def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
     def line(label: str, style: str, metrics: tuple[str, ...], watts: int | None) -> Line:
         stored = stored_series(history, *metrics)
         if is_bound := style in ("budget", "peak"):
+            stored = without_mixed_steps(stored) if is_fine else stored
             stored = stored.with_gaps_at((recorded - stored.times) | without_budget)
         if style == "budget" and not is_fine:
-            stored = refined(stored, stored_series(demand, record.BUDGET))
+            stored = refined(stored, without_mixed_steps(stored_series(demand, record.BUDGET)))
         points = trends.points(("rack", scene.address.subject, style), watts, stored)
         return Line(label, style, points, is_bound=is_bound)
 

@@ -297,3 +297,17 @@ async def test_finer_record_shows_a_new_budget_from_its_first_seconds(value_at):
     await pages_of(served).html("rack=r01")
 
     assert [value_at("budget", at) for at in (100, 125, 200)] == [None, 4000, 4000]
+
+
+@pytest.mark.parametrize("minutes", [{}, {series.NO_BOUND: [1]}], ids=["fine", "refined"])
+async def test_mean_of_two_budgets_is_drawn_as_no_step_of_its_own(value_at, minutes):
+    served = served_with(minutes)
+    start_ms = 1000 * (unix_seconds() - 8 * STEP_SECONDS)
+    budgets = [4000] * 30 + [3250] + [2500] * 60
+    points = [(start_ms + 6000 * step, watts) for step, watts in enumerate(budgets)]
+    fine = {"name": record.BUDGET, "labels": {}, "points": points}
+    served["/v1/demand"] = {"series": [fine], "step_ms": 6000}
+
+    await pages_of(served).html("rack=r01")
+
+    assert [value_at("budget", at) for at in (177, 183, 189)] == [4000, 4000, 2500]
