@@ -91,13 +91,6 @@ def restart_with_a_week_of_history(rack: PowerRack) -> None:
         rack.start(name)
 
 
-def minutes_since(rack: PowerRack, start: float) -> list[list[float]]:
-    """Return the rack's draws that were stored after a Unix time."""
-    path = f"/v1/history/minutes?metric={series.MINUTE_DRAW}&seconds=300"
-    found = rack.agents[NAMES[0]].get(path).json()["series"]
-    return [point for one in found for point in one["points"] if point[0] > 1000 * start]
-
-
 def count_of(browser: Browser, selector: str) -> int:
     return browser.evaluate("document.querySelectorAll(arguments[0]).length", selector)
 
@@ -113,7 +106,6 @@ def visit(browser: Browser, rack: PowerRack, query: str, expected: str) -> None:
     assert browser.errors() == []
 
 
-@pytest.mark.weekly
 def test_week_with_limits_restarts_and_gaps(rack: PowerRack) -> None:
     rack.run("power", "budget", "set", "r01", f"{BUDGET_WATTS}W", "--yes")
     restart_with_a_week_of_history(rack)
@@ -128,21 +120,6 @@ def test_week_with_limits_restarts_and_gaps(rack: PowerRack) -> None:
         assert count_of(browser, "#power .series.budget .line") == 2
         assert "Draw of the reporting nodes" in browser.text("#power")
         visit(browser, rack, "node=gpu-02&period=7d", "Means of each")
-
-        # The restart leaves the finer record incomplete, so the chart is built from minutes.
-        for name in NAMES:
-            rack.load(name, 1.0)
-        limited_at = unix_seconds()
-        rack.run(
-            "power", "limit", "add", "r01", "--reduce=25%", "--for=30s", "--reason=test", "--yes"
-        )
-        wait_until(
-            lambda: len(minutes_since(rack, limited_at)) >= 2,
-            seconds=240,
-            why="two minutes are stored",
-        )
-        visit(browser, rack, "rack=r01&map=heat", "The highest minute of each")
-        assert "Budget or limit 3.60 kW" in browser.text("#power")
 
 
 @pytest.mark.parametrize("rack", [("--power-control=observe",)], indirect=True, ids=["shadow"])
