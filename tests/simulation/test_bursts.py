@@ -145,9 +145,10 @@ def test_limit_on_the_mean_allows_no_longer_excess():
     rack = BurstRack(rising, seconds=60)
     rack.add_limit(rack.budget_watts - 1, is_mean=True)
 
-    limits = rack.checked_limits()[FAULT_SECONDS]
-    assert fmean(limits) <= rack.tuned_watts
-    assert max(limits) <= 1.02 * rack.tuned_watts
+    # The pool bounds only its total. One node can raise its limits a second before its peers do.
+    seconds = rack.checked_limits()[FAULT_SECONDS - 4 : FAULT_SECONDS + 12]
+    assert max(map(fmean, seconds)) <= rack.tuned_watts
+    assert max(map(max, seconds)) <= 1.02 * rack.tuned_watts
 
 
 def test_second_feed_with_brief_overload_allows_no_longer_excess():

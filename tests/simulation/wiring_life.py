@@ -167,7 +167,6 @@ def operate(folder):
     Then nodes are moved to other phases, and finally the budget is removed.
     """
     rack = WiredRack(folder, 6)
-    rack.load(1.0, "n1", "n2")
     rack.wire("n1 n2 n3", "n4 n5", "n6")
     refusal = rack.apply(exit_code=1)
     assert "line 1: r01: phase L1 of r01 has 1,477 W, but n1, n2, n3 would need" in refusal
@@ -178,6 +177,7 @@ def operate(folder):
     rack.wire("n1 n2", "n3 n4", "n5 n6 switch", "static = { switch = 50 }")
     rack.apply()
     rack.keep_phases("n1 n2", "n3 n4", "n5 n6")
+    rack.load(1.0, "n1", "n2")  # only now, so that no agent sees its GPU's uncapped demand
     assert "Nothing to change" in rack.apply("n6")
     rack.check_export()
     assert 0.9 * PHASE_BUDGET_WATTS < rack.minute_watts("n1 n2") <= PHASE_BUDGET_WATTS
