@@ -116,5 +116,7 @@ class PowerView:
     budget_control: BudgetControl = BudgetControl.CAP
     allowance_watts: int | None = None
     """Under a peak: the mean draw that this node may have, including its floor."""
+    throttled_domains: tuple[PowerDomainId, ...] = ()
+    """The domains in which an emergency cut is in force."""
     borrowed_watts: int = 0
     """What the node draws above its allowance, because its domains have room."""

@@ -114,6 +114,7 @@ def play(folder, name, *options):
     usual_speed_percent = rack.mean_speed_percent()
     rack.load_watts = scenario.first_watts
     rack.observe(OVERLOAD_SECONDS)
+    overload_status = rack.status()
     rack.load_watts = scenario.later_watts
     rack.draws_watts.clear()
     if scenario.restarts:
@@ -134,6 +135,9 @@ def play(folder, name, *options):
         "seconds_over": sum(watts > rack.peak_watts for watts in draws),
         "usual_speed_percent": round(usual_speed_percent),
         "last_speed_percent": round(rack.mean_speed_percent()),
+        "overload_status": overload_status,
+        "last_status": rack.status(),
+        "capacity": " ".join(rack.run("n1", "power capacity r01").output.split()),
         "errors": sorted({str(one)[-160:] for one in rack.life.violations})[:2],
     }
 

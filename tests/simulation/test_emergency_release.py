@@ -54,3 +54,13 @@ def test_pause_of_the_jobs_releases_nothing_that_their_work_needs():
 
     assert 0 < result["last_cut_ratio"] < 0.75 * result["deepest_cut_ratio"]
     assert result["seconds_over"] == 0
+
+
+def test_reports_claim_no_kept_budget_beside_an_overload_that_only_the_meter_sees():
+    result = play("gone")
+
+    assert result["overload_status"].startswith("partly_enforced A peak")
+    assert result["last_status"].startswith("enforced A minute")
+    assert "for a minute, at about" in result["capacity"]
+    assert "which is above the budget" in result["capacity"]
+    assert "never above" not in result["capacity"]

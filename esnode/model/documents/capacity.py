@@ -132,6 +132,13 @@ class DrawPoint(TypedDict):
     watts: int | None
 
 
+class RecordedMinute(TypedDict):
+    """The mean draw of 60 s."""
+
+    at: str
+    watts: int
+
+
 class RecordedPeriod(_Period):
     """What was read, and the rack's draw over the whole period."""
 
@@ -144,6 +151,11 @@ class RecordedPeriod(_Period):
     highest_watts_max: NotRequired[int | None]
     """If GPUs have no reading, or a chart has maxima: what the highest draw may have been."""
     highest_at: str
+    highest_minute: NotRequired[RecordedMinute]
+    """The highest minute that the agents recorded for the whole rack, if the other figures miss it.
+
+    Those count only the slots, while a rack's meter also sees equipment without one.
+    """
     above_budget_seconds: int
     highest_draws: list[DrawPoint]
 

@@ -29,9 +29,17 @@ class Guarantee(StrEnum):
 
 
 def current_guarantee(
-    grade: str, slots: Sequence[SlotStatus], *, has_peak: bool, noun: str = "rack"
+    grade: str,
+    slots: Sequence[SlotStatus],
+    *,
+    has_peak: bool,
+    is_overloaded: bool = False,
+    noun: str = "rack",
 ) -> tuple[Guarantee, str]:
-    """Return the guarantee and its explanation."""
+    """Return the guarantee and its explanation.
+
+    `is_overloaded` says that the draw is above the budget, and that this is no permitted burst.
+    """
     if grade == "C":
         return Guarantee.NONE, f"nothing bounds the {noun}'s draw"
     if not has_peak:
@@ -52,6 +60,12 @@ def current_guarantee(
         return Guarantee.PEAK, (
             f"only the peak is enforced: {', '.join(exceeding)} cannot keep within the continuous "
             "budget; fix any silent, refusing or older node, stop work or raise the budget"
+        )
+    # Each node can keep within its own part while a load without a slot overloads the domain.
+    if is_overloaded:
+        return Guarantee.PEAK, (
+            f"the budget is not kept: the {noun} draws more, although an emergency throttle is in "
+            "force; look for equipment without a slot, stop work or raise the budget"
         )
     if not any(slot.get("budget_control") for slot in slots):
         return Guarantee.PEAK, "only the peak is enforced: no node is regulating its draw"

@@ -144,8 +144,14 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
     if is_own_rack:
         newcomers = match_newcomers(config, reporting_outside(status, config))
         outside_note = held_note(newcomers, graded.outside)
+    draw = draw_of(status, config)
+    is_throttled = status.view is not None and domain_id in status.view.throttled_domains
     guarantee, reason = current_guarantee(
-        graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
+        graded.grade,
+        slots,
+        has_peak=bool(config.peak_watts),
+        is_overloaded=is_throttled and (draw["watts"] or 0) > config.budget_watts,
+        noun=noun,
     )
     if outside_note and not (graded.missing or graded.is_below_floors or graded.excess_watts):
         bound = "peak" if config.peak_watts else "budget"
@@ -186,7 +192,7 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
         "epoch": None if epoch is None else list(epoch),
         "closing": _describe_closing(status, config, ledger),
         "caps_watts": caps_watts,
-        "total_draw": draw_of(status, config),
+        "total_draw": draw,
         "draw_watts": draw_watts,
         "metered_watts": whole(metered_watts(status, config)),
         "draw_known_count": sum(slot["draw_watts"] is not None for slot in slots),

@@ -53,6 +53,7 @@ from esnode.sdk.forecast.demand import (
     read_draw,
     read_present_load,
 )
+from esnode.sdk.forecast.highest_minute import read_highest_minute
 from esnode.sdk.forecast.lost_feed import LostFeed, RatedCircuit, planned_rating, under_fallback
 from esnode.sdk.forecast.restrictions import restriction_warnings
 
@@ -148,6 +149,7 @@ def read_capacity(
             circuits = parts.rated_circuits(rack, inner) if lost_feed.rating else {}
             lost_feed = replace(lost_feed, circuits=circuits, fallbacks=parts.fallbacks(covering))
         draw = read_draw(endpoint, socket, members, readings)
+        minute = draw and read_highest_minute(endpoint, domain_id_of(rack), members, draw)
     if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
         reasons = (
             f"{reading.name}: {reading.reason}"
@@ -165,6 +167,7 @@ def read_capacity(
         problem,
         on_progress=on_progress,
         draw=draw,
+        minute=minute,
         lost_feed=lost_feed,
         is_present=is_present,
         present=domain,

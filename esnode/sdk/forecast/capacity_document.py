@@ -58,6 +58,7 @@ from esnode.power.forecast.track import RackDraw
 from esnode.sdk.forecast.capacity_feeds import compare_forms
 from esnode.sdk.forecast.demand import NodeReading, known_demands
 from esnode.sdk.forecast.demand_range import least_demands, with_unread_nodes_busy
+from esnode.sdk.forecast.highest_minute import HighestMinute
 from esnode.sdk.forecast.lost_feed import LostFeed, fitting_counts
 from esnode.sdk.forecast.scenario import Scenario, demands_as_read, forecast_lost_feed
 from esnode.sdk.forecast.strict_budget import (
@@ -68,6 +69,7 @@ from esnode.sdk.forecast.strict_budget import (
 )
 
 _ROWS_MAX = 17
+_METER_ERROR_RATIO = 1.05
 _DRAWS_MAX = 400
 _NO_FALLBACK = LostFeed()
 _PAIRS: tuple[tuple[Method, Method], ...] = (
@@ -90,6 +92,7 @@ def describe_capacity(
     *,
     on_progress: Callable[[str], None] = lambda line: None,
     draw: RackDraw | None = None,
+    minute: HighestMinute | None = None,
     lost_feed: LostFeed = _NO_FALLBACK,
     is_present: bool = False,
     present: DomainStatus | None = None,
@@ -167,7 +170,7 @@ def describe_capacity(
         "speed_error_points": SPEED_ERROR_POINTS if is_error_known else None,
         "outlook": outlook,
         "fallback": fallback,
-        "recording": _describe_recording(draw, layout, budget_watts, nodes) if draw else None,
+        "recording": draw and _describe_recording(draw, minute, layout, budget_watts, nodes),
         "uncapped_draw": [
             {"at": utc_text(time_ms / 1000), "watts": round(watts)}
             for time_ms, watts in spread(draws, _DRAWS_MAX)
@@ -437,7 +440,11 @@ def _describe_gain(outlook: Outlook, method: Method, baseline: Method) -> Capaci
 
 
 def _describe_recording(
-    draw: RackDraw, layout: Layout, budget_watts: int, nodes: list[NodeReading]
+    draw: RackDraw,
+    minute: HighestMinute | None,
+    layout: Layout,
+    budget_watts: int,
+    nodes: list[NodeReading],
 ) -> RecordedPeriod:
     """Describe the whole period. Static loads count at their maximum."""
     static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
@@ -455,7 +462,7 @@ def _describe_recording(
         return utc_text((draw.start_ms + step * draw.step_ms) / 1000)
 
     highest_watts_max = draw.highest_watts_max
-    return {
+    period: RecordedPeriod = {
         "nodes": len(read_counts),
         "gpus": sum(read_counts),
         "from": time(0),
@@ -472,6 +479,14 @@ def _describe_recording(
             for step, highest in maxima
         ],
     }
+    # Meters differ a little, which matters only if the verdict on the budget depends on it.
+    explained_watts = _METER_ERROR_RATIO * period["highest_watts"]
+    if not steps_above_budget:
+        explained_watts = min(explained_watts, budget_watts)
+    if minute and minute.watts > explained_watts:
+        at = utc_text(minute.at_ms / 1000)
+        period["highest_minute"] = {"at": at, "watts": round(minute.watts)}
+    return period
 
 
 def _describe_node(reading: NodeReading, draw: RackDraw | None) -> DemandSource:

@@ -165,6 +165,8 @@ def _time_above_budget(rack: RackCapacity, recording: RecordedPeriod) -> str:
     seconds = recording["above_budget_seconds"]
     if seconds:
         return rounded_duration(seconds)
+    if verdict.has_minute_above_budget(rack):
+        return "at least 1 min"
     return "possibly" if verdict.may_have_exceeded(rack) else "never"
 
 

@@ -70,6 +70,8 @@ def _minute(time: str) -> str:
 
 
 def _was_overloaded(document: RackCapacity) -> bool:
+    if has_minute_above_budget(document):
+        return True
     return bool(document["recording"] and document["recording"]["above_budget_seconds"])
 
 
@@ -113,6 +115,12 @@ def may_have_exceeded(document: RackCapacity) -> bool:
     return bool(recording and (recording.get("highest_watts_max") or 0) > document["budget_watts"])
 
 
+def has_minute_above_budget(document: RackCapacity) -> bool:
+    """Whether the agents recorded an overload that the sum of the slots may not show."""
+    minute = document["recording"] and document["recording"].get("highest_minute")
+    return bool(minute and minute["watts"] > document["budget_watts"])
+
+
 def what_was_read(document: RackCapacity) -> Iterator[str]:
     """Yield the nodes, GPUs, period and coverage, if anything was recorded."""
     if recording := document.get("recording"):
@@ -152,6 +160,16 @@ def recorded_draw(document: RackCapacity) -> Iterator[str]:
             verdict = f"was above {bound} for at least {rounded_duration(above)}"
         elif may_have_exceeded(document):
             verdict = f"may have been above {bound}"
+    if minute := recording.get("highest_minute"):
+        side = "above" if has_minute_above_budget(document) else "within"
+        slots_verdict = f", and were above it for {rounded_duration(above)}" if above else ""
+        yield (
+            f"The whole {noun} drew {kilowatts_text(minute['watts'])} for a minute, at about "
+            f"{_minute(minute['at'])} UTC, which is {side} {bound}. Its slots together drew at "
+            f"most {highest} ({basis}){slots_verdict}. The prediction omits any equipment without "
+            "a slot: see `unaccounted` in `esnode power status`."
+        )
+        return
     yield (
         f"The highest draw was {highest} ({basis}), at "
         f"{_minute(recording['highest_at'])} UTC. The {noun} {verdict}.{gaps}"
