@@ -26,9 +26,6 @@ _BEFORE_AN_OUTPUT = re.compile(
 )
 _WORD = re.compile(r""">|[^\s\0"'`=,@;&|<>()]+""")
 _SOURCED = re.compile(r"(?<![^\s;&|({])(?:source|\.)[ \t]+([^\s;&|()<>]+)")
-_ARGUMENTS_FILE = re.compile(r"(?<!\S)@([^\s;&|()<>]+)")
-_UPLOAD = re.compile(r"\bcurl\b(?:\\\n|[^\n;&|])*")
-"""After `curl`, `@FILE` is usually a result that the job has just written."""
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|\$\{[^{}]*\}")
 _SCRIPT_CHARACTERS_MAX = 1_000_000
 _SCRIPTS_MAX = 16
@@ -73,17 +70,17 @@ def input_files(command: Sequence[str]) -> list[str]:
 
 
 def included_files(command: Sequence[str]) -> list[str]:
-    """Return the absolute paths of the files that are sourced, or named as `@args.txt`.
+    """Return the absolute paths of the files that are sourced, or are an argument `@args.txt`.
 
-    Such a file is an input whatever its name, unless the shell code also writes it.
+    Such a file is an input whatever its name, unless the shell code also writes it. Only the
+    command's own arguments count for `@`: in shell code, `curl -d @result` names an output.
     """
-    paths: list[str] = []
+    paths = [word[1:] for word in command if word.startswith("@")]
     written: list[str] = []
     for script, text in shell_code(command).items():
         code = _SUBSTITUTION.sub("$_", re.sub("[\"']", "", without_comments(text)))
         words = _WORD.findall(code)
-        names = [*_SOURCED.findall(code), *_ARGUMENTS_FILE.findall(_UPLOAD.sub("", code))]
-        paths += _possible_paths(names, script, words)
+        paths += _possible_paths(_SOURCED.findall(code), script, words)
         written += _possible_paths(written_paths(code), script, words)
     outputs = set(map(os.path.abspath, written))
     return [path for path in _existing_files(paths) if path not in outputs]

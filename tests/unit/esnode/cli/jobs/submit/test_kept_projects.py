@@ -108,8 +108,7 @@ def test_a_tracked_module_outside_the_jobs_directory_keeps_the_project(
         ("source settings", {"settings"}),
         ('[ -f settings ] && . "$(dirname "$0")/settings"', {"settings"}),
         ('source "${HERE}/settings"', {"settings"}),
-        ("python train.py @args.txt", {"args.txt"}),
-        ("python train.py @untracked", set()),
+        ("source untracked", set()),
         # A later job must get the present version of a file that jobs write.
         ("python train.py --count=counter settings args.txt", set()),
         ("echo LR=$1 >settings; source settings", set()),
@@ -117,9 +116,7 @@ def test_a_tracked_module_outside_the_jobs_directory_keeps_the_project(
     ],
 )
 @pytest.mark.parametrize("is_script", [False, True])
-def test_a_tracked_file_that_is_sourced_or_named_after_an_at_sign_is_kept(
-    tmp_path, code, expected, is_script
-):
+def test_a_tracked_file_that_is_sourced_is_kept(tmp_path, code, expected, is_script):
     tracked = dict.fromkeys(["train.py", "settings", "args.txt", "counter"], "")
     code += "\npython train.py"
     write_files(tmp_path, tracked | {"run.sh": code})
@@ -129,6 +126,14 @@ def test_a_tracked_file_that_is_sourced_or_named_after_an_at_sign_is_kept(
     names = kept(tmp_path, *(("bash", "run.sh") if is_script else ("bash", "-c", code)))
 
     assert names == {"train.py", "run.sh", *expected}
+
+
+def test_a_tracked_file_of_arguments_is_kept(tmp_path):
+    write_files(tmp_path, {"train.py": "", "args.txt": ""})
+    commit_all(tmp_path)
+    write_files(tmp_path, {"untracked": ""})
+
+    assert kept(tmp_path, *TRAIN, "@args.txt", "@untracked") == {"train.py", "args.txt"}
 
 
 def test_a_start_names_the_edited_files_that_are_not_kept(tmp_path):
