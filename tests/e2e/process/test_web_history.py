@@ -91,8 +91,10 @@ def restart_with_a_week_of_history(rack: PowerRack) -> None:
         rack.start(name)
 
 
-def count_of(browser: Browser, selector: str) -> int:
-    return browser.evaluate("document.querySelectorAll(arguments[0]).length", selector)
+def segment_widths(browser: Browser, style: str) -> list[float]:
+    """Return the width of each visible piece of a line in the power chart."""
+    script = "[...document.querySelectorAll(arguments[0])].map(path => path.getBBox().width)"
+    return list(filter(None, browser.evaluate(script, f"#power .plot .series.{style} .line")))
 
 
 def visit(browser: Browser, rack: PowerRack, query: str, expected: str) -> None:
@@ -116,8 +118,8 @@ def test_week_with_limits_restarts_and_gaps(rack: PowerRack) -> None:
             visit(browser, rack, f"rack=r01&period={period}", "Over in 3 min")
             assert browser.figure("rack:r01 highest budget") == "3.90 kW"
         # The week's chart has a gap for the blackout, and for the outages that it can resolve.
-        assert count_of(browser, "#power .series.draw .line") >= 3
-        assert count_of(browser, "#power .series.budget .line") == 2
+        assert len(segment_widths(browser, "draw")) >= 3
+        assert len(segment_widths(browser, "budget")) == 2
         assert "Draw of the reporting nodes" in browser.text("#power")
         visit(browser, rack, "node=gpu-02&period=7d", "Means of each")
 
