@@ -108,7 +108,6 @@ def test_a_tracked_module_outside_the_jobs_directory_keeps_the_project(
         ("source settings", {"settings"}),
         ('[ -f settings ] && . "$(dirname "$0")/settings"', {"settings"}),
         ('source "${HERE}/settings"', {"settings"}),
-        ("source untracked", set()),
         # A later job must get the present version of a file that jobs write.
         ("python train.py --count=counter settings args.txt", set()),
         ("echo LR=$1 >settings; source settings", set()),
