@@ -25,7 +25,14 @@ _BEFORE_AN_OUTPUT = re.compile(
     r">|tee|-o|(.*[_.-])?(out|output|save|log|results?|report)([_-]?(file|path|json|to))?"
 )
 _WORD = re.compile(r""">|[^\s\0"'`=,@;&|<>()]+""")
-_SOURCED = re.compile(r"(?<![^\s;&|({])(?:source|\.)[ \t]+([^\s;&|()<>]+)")
+_SOURCED = re.compile(
+    r"""(?mx)
+    (?: ^ | [;&|(){!]
+      | (?<!\S) (?:then|do|else|if|elif|eval|builtin|command|\w+=\S*) [ \t]
+      | sh (?:[ \t]+-\w+){1,4} [ \t]
+    ) [ \t]* (?:source|\.) [ \t]+ ([^\s;&|()<>]+)"""
+)
+"""Matches only where a command begins, because `jq . result` sources nothing."""
 _SUBSTITUTION = re.compile(r"\$\([^()]*\)|\$\{[^{}]*\}")
 _SCRIPT_CHARACTERS_MAX = 1_000_000
 _SCRIPTS_MAX = 16

@@ -108,10 +108,14 @@ def test_a_tracked_module_outside_the_jobs_directory_keeps_the_project(
         ("source settings", {"settings"}),
         ('[ -f settings ] && . "$(dirname "$0")/settings"', {"settings"}),
         ('source "${HERE}/settings"', {"settings"}),
+        ("if true; then A=1 . ./settings; fi", {"settings"}),
+        ("conda run sh -c '. ./settings'", {"settings"}),
         # A later job must get the present version of a file that jobs write.
         ("python train.py --count=counter settings args.txt", set()),
         ("echo LR=$1 >settings; source settings", set()),
         ("python train.py && curl -d @counter $URL", set()),
+        ("python train.py && jq . counter", set()),
+        ("python train.py && grep -c . counter", set()),
     ],
 )
 @pytest.mark.parametrize("is_script", [False, True])
