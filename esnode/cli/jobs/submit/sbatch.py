@@ -263,7 +263,8 @@ def _exports_index(words: Sequence[str]) -> bool:
     if words[0] == "set":
         return "allexport" in words or any(re.fullmatch(r"-\w*a\w*", word) for word in words)
     # The words of `INDEX=$(cat n) bash train.sh` end at the bracket, so the script seems separate.
-    if words[-1].endswith(f"{_INDEX_VARIABLE}=$"):
+    # The same happens if the bracket is in a later assignment, as in `INDEX=1 OUT=$(date) bash`.
+    if words[-1].endswith("$") and any(map(_SETS_INDEX.search, words)):
         return True
     is_export = "export" in words or "declare" in words
     return is_export and any(word == _INDEX_VARIABLE or _SETS_INDEX.match(word) for word in words)

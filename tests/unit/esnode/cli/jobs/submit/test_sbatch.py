@@ -119,6 +119,7 @@ def test_line_of_a_sweep_without_an_index_is_refused(submit, tmp_path, line):
         ("export SLURM_ARRAY_TASK_ID=1; source env.sh && bash train.sh", ""),
         ("SLURM_ARRAY_TASK_ID=1; export SLURM_ARRAY_TASK_ID; bash train.sh", ""),
         ("SLURM_ARRAY_TASK_ID=$((1 + 1)) bash train.sh", ""),
+        ("SLURM_ARRAY_TASK_ID=1 OUT=run-$(date +%s) bash train.sh", ""),
         ("for i in 0 1; do SLURM_ARRAY_TASK_ID=$i bash train.sh; done", ""),
         ("bash train.sh", "--env SLURM_ARRAY_TASK_ID=1"),
     ],
