@@ -30,6 +30,13 @@ def train(end):
         sys.exit(0)
     if end == "exit-directly":
         os._exit(0)
+    if end == "exec":
+        os.execvp("true", ["true"])
+    if end == "kill-after-failed-exec":
+        try:
+            os.execv("/nonexistent", ["nonexistent"])
+        except OSError:
+            os.kill(os.getpid(), signal.SIGKILL)
     print("training", flush=True)
     while end == "wait" and not os.path.exists("finish"):
         esnode_hook.checkpoint_if_requested(3, lambda: None)
@@ -48,6 +55,7 @@ KILLED = [
     '"$@" kill | tee log',
     '"$@" terminate || true',
     '"$@" child kill',
+    '"$@" kill-after-failed-exec || true',
     '"$@" kill; "$@" return',
     'for end in kill return; do END=$end "$@" any; done',
 ]
@@ -55,6 +63,7 @@ NOT_KILLED = [
     '"$@" return | tee log',
     '"$@" raise | tee log',
     '"$@" exit',
+    '"$@" exec',
     '"$@" exit-directly',
     '"$@" pool',
     '"$@" child return',

@@ -79,17 +79,33 @@ def _is_worker() -> bool:
 
 
 def _report_direct_exit(responder: Responder) -> None:
-    """`os._exit` skips `atexit`. Scripts call it to avoid a hang, as does `multiprocessing`."""
-    exit_directly = os._exit
-    pid = os.getpid()
+    """`os._exit` and `os.exec*` skip `atexit`.
 
-    def report_and_exit(status: int) -> NoReturn:
+    Scripts call the first to avoid a hang, as does `multiprocessing`, and the others to go on with
+    an evaluation. Every `os.exec*` function calls `execv` or `execve`.
+    """
+    pid = os.getpid()
+    folder = responder.settings.report_folder
+
+    def report(*, is_in_call: bool) -> None:
         # This may run in a signal handler, so it must not wait for the status's lock.
-        folder = responder.settings.report_folder
-        if os.getpid() == pid and folder is not None and responder.status.fields.get("is_in_call"):
-            responder.status.fields["is_in_call"] = False
+        responder.status.fields["is_in_call"] = is_in_call
+        if folder is not None:
             with contextlib.suppress(Exception):
                 process_reports.write_report(folder, responder.status.fields)
-        exit_directly(status)
 
-    vars(os)["_exit"] = report_and_exit
+    def with_report(leave: Callable[..., NoReturn]) -> Callable[..., NoReturn]:
+        def report_and_leave(*arguments: object, **options: object) -> NoReturn:
+            is_training = os.getpid() == pid and responder.status.fields.get("is_in_call")
+            if is_training:
+                report(is_in_call=False)
+            try:
+                leave(*arguments, **options)
+            finally:  # the call has failed, so the training goes on
+                if is_training:
+                    report(is_in_call=True)
+
+        return report_and_leave
+
+    for name in ("_exit", "execv", "execve"):
+        vars(os)[name] = with_report(vars(os)[name])
