@@ -14,7 +14,6 @@ from esnode.jobs.model.container_command import container_command
 from esnode.jobs.model.gpu_options import without_comments
 from esnode.jobs.model.script_arguments import code_with_arguments
 from esnode.jobs.process.runnable import local_scripts
-from esnode.jobs.project.shell_writes import written_paths
 
 _SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
 _OTHER_LANGUAGES = (".py", ".R", ".r", ".jl")
@@ -25,15 +24,6 @@ _BEFORE_AN_OUTPUT = re.compile(
     r">|tee|-o|(.*[_.-])?(out|output|save|log|results?|report)([_-]?(file|path|json|to))?"
 )
 _WORD = re.compile(r""">|[^\s\0"'`=,@;&|<>()]+""")
-_SOURCED = re.compile(
-    r"""(?mx)
-    (?: ^ | [;&|(){!]
-      | (?<!\S) (?:then|do|else|if|elif|eval|builtin|command|\w+=\S*) [ \t]
-      | sh (?:[ \t]+-\w+){1,4} [ \t]
-    ) [ \t]* (?:source|\.) [ \t]+ ([^\s;&|()<>]+)"""
-)
-"""Matches only where a command begins, because `jq . result` sources nothing."""
-_SUBSTITUTION = re.compile(r"\$\([^()]*\)|\$\{[^{}]*\}")
 _SCRIPT_CHARACTERS_MAX = 1_000_000
 _SCRIPTS_MAX = 16
 _NAMES_MAX = 100
@@ -77,20 +67,11 @@ def input_files(command: Sequence[str]) -> list[str]:
 
 
 def included_files(command: Sequence[str]) -> list[str]:
-    """Return the absolute paths of the files that are sourced, or are an argument `@args.txt`.
+    """Return the absolute paths of the arguments such as `@args.txt`, which are inputs.
 
-    Such a file is an input whatever its name, unless the shell code also writes it. Only the
-    command's own arguments count for `@`: in shell code, `curl -d @result` names an output.
+    Only the command's own arguments count. In shell code, `curl -d @result` names an output.
     """
-    paths = [word[1:] for word in command if word.startswith("@")]
-    written: list[str] = []
-    for script, text in shell_code(command).items():
-        code = _SUBSTITUTION.sub("$_", re.sub("[\"']", "", without_comments(text)))
-        words = _WORD.findall(code)
-        paths += _possible_paths(_SOURCED.findall(code), script, words)
-        written += _possible_paths(written_paths(code), script, words)
-    outputs = set(map(os.path.abspath, written))
-    return [path for path in _existing_files(paths) if path not in outputs]
+    return _existing_files(word[1:] for word in command if word.startswith("@"))
 
 
 def _possible_paths(names: Iterable[str], script: str, words: Sequence[str]) -> Iterator[str]:

@@ -39,7 +39,7 @@ class CommandFiles(NamedTuple):
     modules: Sequence[str] = ()
     """As `python_modules` returns them, for a command without a script."""
     included: Sequence[str] = ()
-    """The files that the command sources, or names as `@FILE`."""
+    """The files that the command names as `@FILE`."""
 
 
 class Draft(NamedTuple):

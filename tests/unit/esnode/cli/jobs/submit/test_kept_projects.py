@@ -102,33 +102,12 @@ def test_a_tracked_module_outside_the_jobs_directory_keeps_the_project(
     assert ("config.yaml" in kept(repository, *command.split())) is is_kept
 
 
-@pytest.mark.parametrize(
-    ("code", "expected"),
-    [
-        ("source settings", {"settings"}),
-        ('[ -f settings ] && . "$(dirname "$0")/settings"', {"settings"}),
-        ('source "${HERE}/settings"', {"settings"}),
-        ("if true; then A=1 . ./settings; fi", {"settings"}),
-        ("conda run sh -c '. ./settings'", {"settings"}),
-        # A later job must get the present version of a file that jobs write.
-        ("python train.py --count=counter settings args.txt", set()),
-        ("echo LR=$1 >settings; source settings", set()),
-        ("python train.py && curl -d @counter $URL", set()),
-        ("python train.py && jq . counter", set()),
-        ("python train.py && grep -c . counter", set()),
-    ],
-)
-@pytest.mark.parametrize("is_script", [False, True])
-def test_a_tracked_file_that_is_sourced_is_kept(tmp_path, code, expected, is_script):
-    tracked = dict.fromkeys(["train.py", "settings", "args.txt", "counter"], "")
-    code += "\npython train.py"
-    write_files(tmp_path, tracked | {"run.sh": code})
+@pytest.mark.parametrize("line", ["curl -d @counter $URL", "jq . counter", "true --count=counter"])
+def test_a_tracked_file_that_jobs_may_write_is_not_kept_for_a_mention_in_a_script(tmp_path, line):
+    write_files(tmp_path, {"train.py": "", "counter": "", "run.sh": f"python train.py\n{line}"})
     commit_all(tmp_path)
-    write_files(tmp_path, {"untracked": ""})
 
-    names = kept(tmp_path, *(("bash", "run.sh") if is_script else ("bash", "-c", code)))
-
-    assert names == {"train.py", "run.sh", *expected}
+    assert kept(tmp_path, "bash", "run.sh") == {"train.py", "run.sh"}
 
 
 def test_a_tracked_file_of_arguments_is_kept(tmp_path):
