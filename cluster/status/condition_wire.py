@@ -9,6 +9,7 @@ before any message does. A *notice* is a condition of the severity `INFO`.
 Conditions use only the room that the rest of the state leaves, so they never displace power data.
 """
 
+import re
 from collections.abc import Sequence
 
 from cluster.base.codec import Value, encode_document
@@ -23,12 +24,11 @@ _NAME_CHARACTERS_MAX = 48
 _SUBJECT_CHARACTERS_MAX = 64
 """The subject of an ignored fault has its kind before the GPU's UUID."""
 _MESSAGE_CHARACTERS_MAX = 160
-_HEAD_CHARACTERS = 90
-"""Of a message that is too long. Its end is kept too, because an error's cause follows its path."""
-_GAP = "..."
 _SINCE_MAX = 2**33
 _FACT_MAX = 10**6
 _NOTICES_WITH_MESSAGES = (ConditionKind.CONDITION_IGNORED, *GPU_DRAIN_KINDS)
+_FOLDER = re.compile(r"(?<!\S)/\S{20,}/")
+"""The folder of a long absolute path."""
 
 
 def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room: int) -> Value:
@@ -56,15 +56,13 @@ def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room:
 
 
 def _entry(condition: Condition, message: str) -> Value:
-    cause_start = len(message) - len(condition.cause) if message and condition.cause else None
+    if len(message) > _MESSAGE_CHARACTERS_MAX:  # an error's cause follows its path
+        message = _FOLDER.sub(".../", message)
     if len(message) > _MESSAGE_CHARACTERS_MAX:
-        tail_start = len(message) - (_MESSAGE_CHARACTERS_MAX - _HEAD_CHARACTERS - len(_GAP))
-        if cause_start is not None and cause_start > _HEAD_CHARACTERS:
-            cause_start = _HEAD_CHARACTERS
-            if len(condition.cause) <= len(message) - tail_start:
-                cause_start = _MESSAGE_CHARACTERS_MAX - len(condition.cause)
-        message = message[:_HEAD_CHARACTERS] + _GAP + message[tail_start:]
-    optional: list[Value] = [cause_start]
+        message = message[: _MESSAGE_CHARACTERS_MAX - 3] + "..."
+    cause_start = len(condition.message) - len(condition.cause)
+    has_cause = condition.cause and message.startswith(condition.message[:cause_start])
+    optional: list[Value] = [cause_start if message and has_cause else None]
     if gpu := condition.gpu:
         optional += (gpu.gpu_index, gpu.xid, gpu.celsius, gpu.is_cooling or None)
     while optional and optional[-1] is None:

@@ -54,12 +54,10 @@ def test_conditions_use_only_spare_room(conditions, gpu_count, flag_count):
     assert ranks == sorted(condition.rank for condition in conditions)[: len(ranks)]
 
 
-def test_long_message_keeps_its_start_and_the_cause_after_its_path():
+def test_long_path_is_shortened_before_the_cause():
     fault = replace(FAULT, message=f"cannot write {'/folder' * 30}/heads: No space left on device")
     (sent,) = decode_node_state(encode_node_state(replace(STATE, conditions=(fault,)))).conditions
-    assert sent.message.startswith("cannot write /folder")
-    assert sent.message.endswith("/heads: No space left on device")
-    assert len(sent.message) == 160
+    assert sent.message == "cannot write .../heads: No space left on device"
 
 
 def test_full_state_is_sent_without_conditions():
