@@ -73,7 +73,9 @@ class Documents:
     def url(self, route):
         """Fill in a route's path parameters and required query."""
         node = self._rack.agents[THREE].get("/v1/cluster").json()["asked"]["id"]
-        path = route.format(job=self._job, rack="r01", node=node, text=1, limit=self._rack.limit)
+        path = route.format(
+            job=self._job, rack="r01", node=node, gpu=0, text=1, limit=self._rack.limit
+        )
         query = {
             "/v1/history": "?metric=esnode_gpu_power_limit_watts",
             "/v1/demand": "?metric=esnode_gpu_power_limit_watts",

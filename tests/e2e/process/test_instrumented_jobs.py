@@ -264,12 +264,14 @@ def test_training_behind_tee_survives_a_stop_and_a_kill(tmp_path):
         wait_for_new_step()
         shell = psutil.Process(json.loads(rack.run("job", "show", "--json", "train"))["main_pid"])
         next(child for child in shell.children() if child.name() != "tee").kill()
-        assert "a training did not finish" in rack.run("job", "wait", "train")
+        assert "killed before it had finished" in rack.run("job", "wait", "train", code=1)
 
         earlier_count = len(steps())
         (rack.folder / "fast").touch()
         rack.run("job", "resume", "train")
         wait_until(lambda: steps()[-1] == 200, seconds=600, why="the last step")
-        assert "did not finish" not in rack.run("job", "wait", "train")
+        ended = rack.run("job", "wait", "train")
+        assert "succeeded" in ended
+        assert "a training" not in ended
         assert steps()[earlier_count] > saved_step
         wait_until(lambda: not list(rack.folder.glob("out/.esnode")), seconds=60, why="clean-up")
