@@ -233,7 +233,15 @@ def rich_snapshot() -> Snapshot:
         gpu_inventory=INVENTORY,
         gpus=(*(gpu_state(index) for index in range(7)), LOST_GPU),
         app=APP_STATE,
-        faults=(GpuFault(gpu=LOST_GPU.uuid, line="Xid 79: reboot the node", is_lost=True, xid=79),),
+        faults=(
+            GpuFault(
+                gpu=LOST_GPU.uuid,
+                line="Xid 79: reboot the node",
+                symptom="Xid 79",
+                is_lost=True,
+                xid=79,
+            ),
+        ),
         health=replace(HEALTH, ignored_flags=(IGNORED_FLAG,)),
         tags=(("row", "7"), ("remark", AWKWARD)),
         ignored=IgnoredConditions(

@@ -111,7 +111,7 @@ def test_silent_gpu_is_down_and_gets_no_job(tmp_path):
     agent.tick(sources=(source(f"gpu:{GPU}", "failed", "GPU_IS_LOST"),))
 
     assert effects(agent) == HEALTHY | {"alerts": {"failed_source"}, "state": "down", "healthy": 0}
-    assert "does not answer" in agent.pending_reason()
+    assert "1 is not responding" in agent.pending_reason()
     assert GPU in agent.node.executor.status_sections["unusable_gpus"]()
 
 

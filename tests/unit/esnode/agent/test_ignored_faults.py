@@ -173,7 +173,7 @@ def test_lost_gpu_that_awaits_its_spare_leaves_the_node_healthy_but_gets_no_job(
     assert is_healthy(agent.snapshot)
     assert warnings(agent) == []
     assert effects(agent, "gpu-fault")["drain"] is None
-    assert "does not answer" in agent.pending_reason()
+    assert "1 is not responding" in agent.pending_reason()
 
 
 @pytest.mark.parametrize(("entry", "count"), [("failed_source:1", 0), ("failed_source:2", 1)])
