@@ -173,9 +173,6 @@ class SlotStatus(TypedDict):
     feedback_source: NotRequired[str | None]
     """Under a peak or a mean limit: `node_meter`, `rack_meter` or `reserve`."""
     is_observing: NotRequired[bool]
-    """The node is in shadow mode, or was at its last report."""
-    is_reporting: NotRequired[bool]
-    """Whether the slot has a recent report, from its node or from the rack that it stands for."""
     is_site_limited: NotRequired[bool]
     is_draw_modelled: NotRequired[bool]
     """No meter backs the draw."""

@@ -125,7 +125,7 @@ def test_week_with_limits_restarts_and_gaps(rack: PowerRack) -> None:
 
 
 @pytest.mark.parametrize("rack", [("--power-control=observe",)], indirect=True, ids=["shadow"])
-def test_lost_node_leaves_the_prediction_of_shadow_mode(rack: PowerRack) -> None:
+def test_lost_node_is_a_fault_in_shadow_mode_too(rack: PowerRack) -> None:
     for name in NAMES:
         rack.load(name, 1.0)
     rack.run("power", "budget", "set", "r01", "3000W", "--yes")
@@ -140,5 +140,5 @@ def test_lost_node_leaves_the_prediction_of_shadow_mode(rack: PowerRack) -> None
         )
         visit(browser, rack, "node=gpu-02", "Last heard")
         assert "?." not in browser.text("main")
-        visit(browser, rack, "rack=r01", "Predicted slowdown")
-        assert "gpu-02 u02 Silent" in browser.text("#slots")
+        visit(browser, rack, "rack=r01", "gpu-02")
+        assert "gpu-02 u02 Unenforced" in browser.text("#slots")

@@ -126,8 +126,9 @@ def _describe_slot(
         if in_force is not None:
             cap = round(in_force * config.portions.of(slot.node_id).ratio)
     draw = whole(fresh_report.draw_watts) if fresh_report else None
-    # A node that observed before it fell silent has no cap either, so shadow mode goes on.
-    is_observing = state == SlotState.MISSING and report is not None and report.is_observing
+    is_observing = (
+        state == SlotState.MISSING and fresh_report is not None and fresh_report.is_observing
+    )
 
     # A slot that stands for a whole rack takes its figures from that rack.
     if rack := fixed_rack(status.fixed_racks, config, slot):
@@ -136,7 +137,6 @@ def _describe_slot(
         is_observing = rack.is_shadow
         if not is_fixed:
             reason = f"see `esnode power status {domain_argument(slot.name)}`"
-    is_reporting = bool(fresh_report or rack)
     return {
         "slot": slot.name,
         "node": report.name if report else _listed_name(status, slot),
@@ -157,9 +157,8 @@ def _describe_slot(
         "epoch": None if account is None else list(account.row.epoch),
         "is_behind": slot.name in graded.late,
         "age_seconds": None if account is None else round(account.age_seconds, 1),
-        "why": OBSERVING_REASON if is_observing and is_reporting else reason,
+        "why": OBSERVING_REASON if is_observing else reason,
         "is_observing": is_observing,
-        "is_reporting": is_reporting,
         "is_site_limited": fresh_report is not None and fresh_report.is_site_limited,
         "is_draw_modelled": is_draw_modelled(report),
         "is_draw_estimated": draw is not None

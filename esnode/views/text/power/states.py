@@ -31,10 +31,8 @@ def slot_state(state: str) -> str:
 
 
 def state_of_slot(slot: SlotStatus) -> str:
-    """As `slot_state`, but a node in shadow mode is `observing`, or else `silent`."""
-    if slot.get("is_observing"):
-        return "observing" if slot.get("is_reporting", True) else SlotState.SILENT.value
-    return slot_state(str(slot.get("state") or "-"))
+    """As `slot_state`, but a node in shadow mode is `observing`."""
+    return "observing" if slot.get("is_observing") else slot_state(str(slot.get("state") or "-"))
 
 
 def has_stale_demand(slot: SlotStatus) -> bool:
