@@ -5,7 +5,7 @@ or in one of its shell scripts.
 """
 
 import os
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, auto
 
 FILES_MAX = 20_000
@@ -55,6 +55,22 @@ def kept_in_git(
     }
     kept |= {name for name in named if name in tracked or name in untracked}
     return set(filter(may_be_kept, kept))
+
+
+def maybe_generated(
+    files: Mapping[str, bool], written_folders: Collection[str], named: Collection[str]
+) -> list[str]:
+    """Select the untracked configuration that the job itself may write, under a variable's name.
+
+    If such a file were kept, that write would fail, and a shell would go on with the old file.
+    `files` says whether git tracks each file.
+    """
+    return [
+        name
+        for name, is_tracked in files.items()
+        if not is_tracked and name not in named
+        if name.endswith(_CONFIGURATION) and _folder_of(name) in written_folders
+    ]
 
 
 def watched_live_files(
