@@ -429,7 +429,7 @@ def job_of_a_dead_node(row):
     row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
     row.wait(5)
     report = words(row.run("n1", "report"))
-    assert "the usage of n4 is missing, because it was removed" in report
+    assert "The usage of n4 comes from a copy on n1" in report
     assert "did not answer" not in report
 
 

@@ -151,7 +151,8 @@ class JobFinder:
     ) -> None:
         """Add the held jobs, which the list of all jobs has from their backups."""
         try:
-            request = JobListRequest(is_all=True, states=(JobState.HELD.value,))
+            # A job that was cancelled after its node's removal has no record but its backup.
+            request = JobListRequest(is_all=True, states=(JobState.HELD.value, "cancelled"))
             listing = describe_cluster_jobs(await self.listing.list_jobs(request))
         except PeerRequestFailed:  # this node has just left the cluster
             return
