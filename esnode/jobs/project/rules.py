@@ -5,7 +5,7 @@ or in one of its shell scripts.
 """
 
 import os
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from enum import Enum, auto
 
 FILES_MAX = 20_000
@@ -57,20 +57,13 @@ def kept_in_git(
     return set(filter(may_be_kept, kept))
 
 
-def maybe_generated(
-    files: Mapping[str, bool], written_folders: Collection[str], named: Collection[str]
-) -> list[str]:
-    """Select the untracked configuration that the job itself may write, under a variable's name.
+def may_be_generated(name: str, *, is_tracked: bool, is_named: bool) -> bool:
+    """Whether a kept file is as likely a leftover that each run writes again as the user's work.
 
-    If such a file were kept, that write would fail, and a shell would go on with the old file.
-    `files` says whether git tracks each file.
+    Such a file is mounted writable. A shell would go on after a refused write, and the job would
+    succeed with the leftover's values.
     """
-    return [
-        name
-        for name, is_tracked in files.items()
-        if not is_tracked and name not in named
-        if name.endswith(_CONFIGURATION) and _folder_of(name) in written_folders
-    ]
+    return name.endswith(_CONFIGURATION) and not is_tracked and not is_named
 
 
 def watched_live_files(

@@ -49,13 +49,11 @@ def select_files(
     named: Collection[str],
     modules: Collection[str] = (),
     included: Collection[str] = (),
-    written_folders: Collection[str] = (),
 ) -> Selection:
     """Select for the commands that name these absolute paths, or run these Python modules.
 
     An `included` file is kept only if git tracks it, because the others are often generated, or
-    hold secrets. The commands write files of unknown names in `written_folders`, which are relative
-    to `folder`. Raises `OSError` if git fails.
+    hold secrets. Raises `OSError` if git fails.
     """
     real_folder = os.path.realpath(folder)
     selection = None
@@ -68,15 +66,7 @@ def select_files(
         files = dict.fromkeys(kept, False) | _kept_in_clones(real_folder, named_here)
         selection = Selection(files, os.curdir)
     files = {**_through_links(folder, [*named, *included], selection.files), **selection.files}
-    generated = rules.maybe_generated(
-        files,
-        {os.path.relpath(os.path.join(folder, one), folder) for one in written_folders},
-        {os.path.relpath(path, folder) for path in named},
-    )
-    for name in generated:
-        del files[name]
-    watched = [*_names_below(folder, included), *generated]
-    live = rules.watched_live_files(watched, selection.live_files, files)
+    live = rules.watched_live_files(_names_below(folder, included), selection.live_files, files)
     return selection._replace(files=dict(sorted(files.items())), live_files=live)
 
 

@@ -67,13 +67,6 @@ def written_paths(shell_code: str) -> Iterator[str]:
             yield from (os.path.join(target, os.path.basename(source)) for source in sources)
 
 
-def folders_of_unknown_writes(shell_code: str) -> Iterator[str]:
-    """Yield the folder of each target that has a variable, as in `> configs/$NAME.yaml`."""
-    for path in written_paths(shell_code):
-        if _EXPANSION.search(path) and (folder := _known_part(path, has_cd=False)):
-            yield folder
-
-
 def _simple_commands(shell_code: str) -> Iterator[tuple[list[str], str]]:
     """Yield each command's words, split without regard to quotes, and its line from there on."""
     code = shell_code.replace("\\\n", " ")

@@ -244,6 +244,65 @@ def test_a_write_to_a_mounted_file_fails_instead_of_being_lost(user, busy, tmp_p
     assert "Read-only file system: 'config.yaml'" in user.job("logs", job).stdout
 
 
+def with_leftover(folder, script):
+    write_files(folder, {"configs/base.yaml": "base", "run.sh": script})
+    commit_all(folder)
+    write_files(folder, {"configs/run.yaml": "leftover\n"})
+    return folder / "configs/run.yaml"
+
+
+@needs_root
+@pytest.mark.parametrize(
+    "generate",
+    [
+        'FILE=configs/$NAME.yaml; echo $1 > "$FILE"',
+        "(cd configs; echo $1 > $NAME.yaml)",
+        f"{sys.executable} -c \"print('$1', file=open('configs/$NAME.yaml', 'w'))\"",
+    ],
+    ids=["variable", "cd", "python"],
+)
+def test_a_sweep_that_generates_untracked_configuration_runs_each_value(
+    user, busy, tmp_path, generate
+):
+    generated = with_leftover(tmp_path, f"NAME=run\n{generate}\necho got $(cat configs/$NAME.yaml)")
+    values = ["a", "b", "leftover"]
+    jobs = [user.submit("--gpus=2", "--", "sh", "run.sh", value)[0] for value in values]
+    (tmp_path / "go").touch()
+
+    for job, value in zip(jobs, values, strict=True):
+        assert f"got {value}" in user.final_log(job).splitlines()
+    assert generated.read_text() == "leftover\n"
+    replaced = tmp_path.glob(".git/.esnode-*/*.replaced.*")
+    assert sorted(path.read_text() for path in replaced) == ["a\n", "b\n"]
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("write", "edit", "at_end", "note"),
+    [
+        ("true", "true", "edited", "starts with the submitted version"),
+        ("echo own > $FILE", "true", "own\n", "The version that it replaced is in"),
+        ("echo own > $FILE", "echo later > configs/run.yaml", "later\n", "is not in your folder"),
+    ],
+)
+def test_the_last_writer_of_untracked_configuration_wins(
+    user, busy, tmp_path, write, edit, at_end, note
+):
+    wait = "touch began; until [ -e now ]; do sleep 0.2; done"
+    script = f"NAME=run; FILE=configs/$NAME.yaml; cat $FILE; {write}; {wait}"
+    path = with_leftover(tmp_path, script)
+    job, _ = user.submit("--gpus=1", "--", "sh", "run.sh")
+    write_files(tmp_path, {"configs/run.yaml": "edited", "go": ""})
+    wait_until((tmp_path / "began").exists, seconds=60, why="the start")
+    subprocess.run(f"{edit}; touch now", shell=True, cwd=tmp_path, check=True)
+
+    log = user.final_log(job)
+
+    assert "leftover" in log.splitlines()
+    assert note in log
+    assert path.read_text() == at_end
+
+
 def test_a_successor_takes_what_its_predecessor_wrote_unless_its_script_changed(
     user, busy, tmp_path
 ):

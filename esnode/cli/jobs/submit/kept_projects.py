@@ -124,17 +124,13 @@ class _StoredProject:
         named: set[str] = set()
         modules: set[str] = set()
         included: set[str] = set()
-        written_folders: set[str] = set()
         for files in jobs:
-            written_folders.update(shell_writes.folders_of_unknown_writes(files.shell_code))
             included.update(files.included)
             scripts.update(files.scripts)
             named.update(files.named)
             modules.update(files.modules)
         try:
-            self._selection = select_files(
-                folder, scripts, named, modules, included, written_folders
-            )
+            self._selection = select_files(folder, scripts, named, modules, included)
         except OSError as error:
             self._selection, self._problem = _NO_FILES, str(error.strerror)
 

@@ -110,26 +110,6 @@ def test_a_tracked_file_that_jobs_may_write_is_not_kept_for_a_mention_in_a_scrip
     assert kept(tmp_path, "bash", "run.sh") == {"train.py", "run.sh"}
 
 
-@pytest.mark.parametrize(
-    ("line", "is_kept"),
-    [
-        ("sed s/LR/$1/ configs/base.yaml > configs/$NAME.yaml", False),
-        ('cp configs/base.yaml "./configs/${NAME}.yaml"', False),
-        ("echo > logs/$NAME.txt; echo > $LOG", True),
-    ],
-)
-def test_untracked_configuration_that_the_job_may_generate_is_not_kept(tmp_path, line, is_kept):
-    script = f"{line}\npython train.py"
-    write_files(tmp_path, {"train.py": "", "configs/base.yaml": "", "run.sh": script})
-    commit_all(tmp_path)
-    write_files(tmp_path, {"configs/run.yaml": ""})
-
-    names = kept(tmp_path, "bash", "run.sh")
-
-    assert names - {"configs/run.yaml"} == {"train.py", "run.sh", "configs/base.yaml"}
-    assert ("configs/run.yaml" in names) is is_kept
-
-
 def test_a_tracked_file_of_arguments_is_kept(tmp_path):
     write_files(tmp_path, {"train.py": "", "args.txt": ""})
     commit_all(tmp_path)
