@@ -194,7 +194,7 @@ def resume(
         ctx.exit(code)
     batch = secrets.token_hex(8)
     plans = [dataclasses.replace(plan, batch=batch) for plan in plans]
-    _apply_all(ctx, operator, plans, as_json=as_json, code=code)
+    _apply_all(ctx, operator, plans, as_json=as_json, code=code, is_resume=True)
 
 
 def _resumable_jobs(operator: Operator, patterns: list[str]) -> tuple[list[LocatedJob], int]:
@@ -221,6 +221,7 @@ def _apply_all(
     wait: bool | None = False,
     suffix: str = "",
     code: int = 0,
+    is_resume: bool = False,
 ) -> None:
     """Send a request for every job, even if one fails, and print the results.
 
@@ -251,7 +252,9 @@ def _apply_all(
             note(f"esnode: {error}")
             code = EXIT_DEGRADED if isinstance(error, InvalidRequest) else exit_code(error)
 
-    for line in dict.fromkeys(line for _, job in accepted for line in _file_notes(job)):
+    # After a stop or a cancellation, `changed_files` describes the job's last attempt.
+    resumed = [job for _, job in accepted if is_resume]
+    for line in dict.fromkeys(line for job in resumed for line in _file_notes(job)):
         note(one_line(line))
     for plan, accepted_state in accepted:
         spec = accepted_state.get("spec")

@@ -37,7 +37,9 @@ def renew(submitted: SubmittedFiles) -> Renewal:
         {*submitted.files, *(f"{project.folder}/{name}" for name in old)} if has_files else set()
     )
     try:
-        selection = select_files(project.folder, submitted.scripts if has_files else (), named)
+        # Untracked configuration stays kept only if the submission has kept it.
+        scripts = submitted.scripts if has_files else ()
+        selection = select_files(project.folder, scripts, named, keeps_generated=False)
         new = record(project.folder, selection, origin_of(project.marker))
     except OSError as error:
         return Renewal(project.marker, 0, "", [], str(error.strerror) if has_files else "")

@@ -5,7 +5,7 @@ or in one of its shell scripts.
 """
 
 import os
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, auto
 
 FILES_MAX = 20_000
@@ -57,13 +57,16 @@ def kept_in_git(
     return set(filter(may_be_kept, kept))
 
 
-def may_be_generated(name: str, *, is_tracked: bool, is_named: bool) -> bool:
-    """Whether a kept file is as likely a leftover that each run writes again as the user's work.
+def maybe_generated(files: Mapping[str, bool], named: Collection[str]) -> list[str]:
+    """Select the files that may be your next experiment, or a leftover that each run writes again.
 
-    Such a file is mounted writable. A shell would go on after a refused write, and the job would
-    succeed with the leftover's values.
+    `files` says whether git tracks each file.
     """
-    return name.endswith(_CONFIGURATION) and not is_tracked and not is_named
+    return [
+        name
+        for name, is_tracked in files.items()
+        if not is_tracked and name not in named and name.endswith(_CONFIGURATION)
+    ]
 
 
 def watched_live_files(

@@ -37,6 +37,8 @@ class Selection(NamedTuple):
     """Further paths of `files`, through tracked links to folders."""
     live_files: Sequence[str] = ()
     """Files that are not kept, but whose edits a start names."""
+    left_out: Sequence[str] = ()
+    """The configuration that is not kept because a job may generate it."""
 
     def without_files(self) -> Selection:
         """Return the selection of a job that needs only a marker."""
@@ -49,11 +51,13 @@ def select_files(
     named: Collection[str],
     modules: Collection[str] = (),
     included: Collection[str] = (),
+    *,
+    keeps_generated: bool = True,
 ) -> Selection:
     """Select for the commands that name these absolute paths, or run these Python modules.
 
     An `included` file is kept only if git tracks it, because the others are often generated, or
-    hold secrets. Raises `OSError` if git fails.
+    hold secrets. `keeps_generated` is about `rules.maybe_generated`. Raises `OSError` if git fails.
     """
     real_folder = os.path.realpath(folder)
     selection = None
@@ -66,8 +70,27 @@ def select_files(
         files = dict.fromkeys(kept, False) | _kept_in_clones(real_folder, named_here)
         selection = Selection(files, os.curdir)
     files = {**_through_links(folder, [*named, *included], selection.files), **selection.files}
-    live = rules.watched_live_files(_names_below(folder, included), selection.live_files, files)
-    return selection._replace(files=dict(sorted(files.items())), live_files=live)
+    generated = [] if keeps_generated else rules.maybe_generated(files, _spellings(folder, named))
+    for name in generated:
+        del files[name]
+    watched = [*_names_below(folder, included), *generated]
+    live = rules.watched_live_files(watched, selection.live_files, files)
+    return selection._replace(
+        files=dict(sorted(files.items())), live_files=live, left_out=sorted(generated)
+    )
+
+
+def _spellings(folder: str, paths: Iterable[str]) -> set[str]:
+    """Return the names of these files before and after their links are followed."""
+    return {
+        name
+        for path in paths
+        for name in (
+            os.path.relpath(path, folder),
+            name_in(folder, path),
+            name_in(folder, os.path.realpath(path)),
+        )
+    }
 
 
 def repository_above(path: str) -> str:

@@ -23,7 +23,6 @@ from esnode.jobs.project.files import (
 from esnode.jobs.project.pruning import adding_contents
 from esnode.jobs.project.rules import Action
 from esnode.jobs.project.store import KeptFile, Store, digest_of, own_list_name, read_job_list
-from esnode.jobs.project.write_back import WritableMount
 
 _NAMED_MAX = 5
 _NO_STORE = (FileNotFoundError, NotADirectoryError)
@@ -94,7 +93,6 @@ class StartReport(NamedTuple):
     mounted: list[str]
     checksums: dict[str, str]
     """Of each kept file as the job gets it, by path; see `changed_since`."""
-    writable: list[WritableMount]
 
 
 class _KeptProject:
@@ -107,7 +105,6 @@ class _KeptProject:
         self.files, self.is_settled = read_job_list(project.marker, submitted.job_id)
         names = {path: name_in(project.folder, path) for path in submitted.files}
         self.named_paths = {path for path in names if names[path] in self.files}
-        self.named = {names[path] for path in self.named_paths}
         self.scripts = {names[path] for path in submitted.scripts if path in self.named_paths}
         self.missing: list[str] = []
         self.edited: list[str] = []
@@ -167,7 +164,7 @@ def restore_files(
 
     `cache_prefix` is the job's `PYTHONPYCACHEPREFIX`, as an absolute path.
     """
-    report = StartReport([], [], [], {}, [])
+    report = StartReport([], [], [], {})
     kept = _kept_project(submitted, report)
     taken = _mount_files(submitted, kept, mounter, report)
     for folder in bytecode.private_cache_folders(report.mounted, cache_prefix):
@@ -197,7 +194,7 @@ def restore_files(
 
 def would_be_held(submitted: SubmittedFiles) -> bool:
     """Whether a start on a root agent would hold the job now."""
-    report = StartReport([], [], [], {}, [])
+    report = StartReport([], [], [], {})
     try:
         _mount_files(submitted, _kept_project(submitted, report), _TrialMounter(), report)
     except JobHeld:
@@ -332,32 +329,18 @@ def _held_for_missing(kept: _KeptProject, needed: Sequence[str]) -> JobHeld:
 def _mount_kept_files(
     kept: _KeptProject, names: Sequence[str], mounter: Mounter, report: StartReport
 ) -> None:
-    read_only, writable = [], []
     for name in names:
         file, path = kept.files[name], kept.path_of(name)
-        time = file.modified_nanoseconds
-        is_writable = rules.may_be_generated(
-            name, is_tracked=file.is_tracked, is_named=name in kept.named
-        )
         try:
             content = kept.store.content(file.digest)
-            # A write to any other file must fail, or it would replace the user's edit.
-            mounter.cover(Cover(path, content, time, is_read_only=not is_writable))
+            # A write to the mounted version must fail, because it would be lost.
+            mounter.cover(Cover(path, content, file.modified_nanoseconds, is_read_only=True))
         except OSError as error:
             raise _cannot_mount(kept.shown([name])[0], str(error.strerror)) from None
         report.mounted.append(path)
         report.checksums[path] = checksum_of(content)
-        if is_writable:
-            writable.append(name)
-            mount = WritableMount(path, report.checksums[path], time, kept.checksums[path])
-            report.writable.append(mount)
-        else:
-            read_only.append(name)
-    if writable:
-        paths = some_paths(kept.shown(writable))
-        report.notes.append(f"the job starts with the submitted version of {paths}")
-    if read_only:
-        paths = some_paths(kept.shown(read_only))
+    if names:
+        paths = some_paths(kept.shown(names))
         advice = "If a write fails with `Read-only file system`, submit with --live-files"
         report.notes.append(f"the job gets the submitted version, read-only, of {paths}. {advice}")
 

@@ -4,8 +4,6 @@
         files/DIGEST    Each content once, compressed. A list of files is such a content too.
         MARKER          The digest of a submission's list.
         MARKER.JOB      The digest of the list that the job's first start has settled.
-        MARKER.JOB.replaced.DIGEST
-                        A user's file that the job's write has replaced, uncompressed.
         lock            Shared while files are added, and exclusive while files are pruned.
         pruned          Its time is that of the last pruning.
 
@@ -173,13 +171,6 @@ def read_job_list(marker: str, job_id: str) -> tuple[dict[str, KeptFile], bool]:
         return store.read_list(store.list_digest(own_list_name(marker, job_id))), True
     except FileNotFoundError:
         return store.read_list(store.list_digest(os.path.basename(marker))), False
-
-
-def save_replaced(marker: str, job_id: str, content: bytes) -> str:
-    """Save a content for as long as the marker stays, and return its path. Raises `OSError`."""
-    path = f"{marker}.{job_id}.replaced.{digest_of(content)}"
-    _write(path, content)
-    return os.path.normpath(path)
 
 
 def _list_document(files: Mapping[str, KeptFile]) -> dict[str, object]:

@@ -3,7 +3,6 @@
 A start gives a job the submitted files, but nothing keeps a later edit from the job: even a mount
 ends when another process renames a file over its target. So once no process of the command remains,
 a child of the supervisor reads the files again, as the job's user and in the job's mount namespace.
-It also passes on the job's writes to mounted files.
 
 The starting process sends the supervisor descriptors of the files' checksums and of its namespaces.
 They wait in the socket until the end, and keep the mounts alive.
@@ -18,13 +17,11 @@ import select
 import signal
 import socket
 from collections.abc import Sequence
-from typing import NamedTuple, NoReturn
+from typing import NoReturn
 
 from esnode.base.clock import monotonic_seconds
-from esnode.jobs.model.project import project_of
 from esnode.jobs.model.stored_scripts import CHANGED_WHILE_RUNNING
 from esnode.jobs.project.start import changed_since, some_paths
-from esnode.jobs.project.write_back import WritableMount, write_back
 from esnode.jobs.supervisor.launch_file import Launch
 from esnode.jobs.supervisor.private_mounts import join_namespace
 from esnode.jobs.supervisor.user import take_user
@@ -40,13 +37,6 @@ _DESCRIPTORS_MAX = 3
 _MFD_CLOEXEC = 1
 """Source: linux/memfd.h."""
 _UNKNOWN = "its files could not be compared, so an edit during its run would have gone unnoticed"
-
-
-class _Comparison(NamedTuple):
-    """The child's answer."""
-
-    edited: list[str]
-    notes: list[str]
 
 
 class EditWatch:
@@ -88,7 +78,7 @@ class EditWatch:
             socket.send_fds(self._channel[1], [b"-"], descriptors)
 
     def finish(self, *, has_run: bool) -> bytes:
-        """Compare the files after the command's last process; return the lines for its log."""
+        """Compare the files after the command's last process; return the line for the job's log."""
         if self._channel is None:
             return b""
         (receiver, sender), self._channel = self._channel, None
@@ -97,21 +87,21 @@ class EditWatch:
                 descriptors = socket.recv_fds(receiver, 1, _DESCRIPTORS_MAX)[1]
             except OSError:  # the process has ended before it could run the command
                 return b""
-        found = _compare(self._launch, descriptors) if has_run and descriptors else None
+        edited = _compare(self._launch, descriptors) if has_run and descriptors else None
         for descriptor in descriptors:
             os.close(descriptor)
         if not has_run:
             return b""
-        self._edited |= dict.fromkeys(found.edited if found else ())
-        self._is_unknown |= found is None
+        self._edited |= dict.fromkeys(edited or ())
+        self._is_unknown |= edited is None
         self._update_changed_file()
-        if found is None:
+        if edited is None:
             return f"esnode: warning: the job has ended, and {_UNKNOWN}\n".encode()
-        notes = found.notes
-        if found.edited:
-            effect = "Unless the job wrote that change itself, it may have read either version"
-            notes.append(f"warning: {some_paths(found.edited)} {CHANGED_WHILE_RUNNING}. {effect}.")
-        return "".join(f"esnode: {note}\n" for note in notes).encode(errors="replace")
+        if not edited:
+            return b""
+        effect = "Unless the job wrote that change itself, it may have read either version"
+        line = f"esnode: warning: {some_paths(edited)} {CHANGED_WHILE_RUNNING}. {effect}.\n"
+        return line.encode(errors="replace")
 
     @property
     def note(self) -> str:
@@ -141,8 +131,8 @@ class EditWatch:
                     json.dump(paths, new_file)
 
 
-def _compare(launch: Launch, descriptors: Sequence[int]) -> _Comparison | None:
-    """Return None if the child fails or takes too long."""
+def _compare(launch: Launch, descriptors: Sequence[int]) -> list[str] | None:
+    """Return the paths of the changed files; None if the child fails or takes too long."""
     try:
         reader, writer = os.pipe()
     except OSError:
@@ -159,7 +149,7 @@ def _compare(launch: Launch, descriptors: Sequence[int]) -> _Comparison | None:
         answer = b""
         while select.select([answers], [], [], max(0.0, deadline - monotonic_seconds()))[0]:
             if not (part := answers.read(65536)):
-                return _Comparison(*json.loads(answer)) if os.waitpid(pid, 0)[1] == 0 else None
+                return json.loads(answer) if os.waitpid(pid, 0)[1] == 0 else None
             answer += part
     os.kill(pid, signal.SIGKILL)  # the supervisor's loop reaps it, if it can end
     return None
@@ -169,19 +159,13 @@ def _run_child(launch: Launch, descriptors: Sequence[int], writer: int) -> NoRet
     try:
         signal.set_wakeup_fd(-1)
         record, *namespaces = descriptors
-        checksums, writable = json.loads(os.pread(record, os.fstat(record).st_size, 0))
-        outer_root = os.open("/", os.O_PATH)
+        checksums = json.loads(os.pread(record, os.fstat(record).st_size, 0))
         for namespace in namespaces:
             join_namespace(namespace)
-        os.fchdir(outer_root)  # for `write_back`
         os.closerange(3, writer)  # a child that hangs must not hold the supervisor's lock
         take_user(launch)
-        notes = []
-        if writable and (project := project_of(launch["project"])):
-            mounts = [WritableMount(*fields) for fields in writable]
-            notes = write_back(mounts, project.marker, launch["job"])
         with open(writer, "w", encoding="ascii") as file:
-            json.dump(_Comparison(changed_since(checksums), notes), file)
+            json.dump(changed_since(checksums), file)
         os._exit(0)
     finally:
         os._exit(1)  # the child must never return to the supervisor's loop

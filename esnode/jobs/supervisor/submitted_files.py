@@ -202,7 +202,7 @@ def _run_child(launch: Launch, records: _Records, mounter: _RemoteMounter) -> No
         )
         report = restore_files(submitted, mounter, _cache_prefix(launch))
         _write_record(records.changed, report.changed[:CHANGED_MAX])
-        _write_record(records.checksums, [report.checksums, report.writable])
+        _write_record(records.checksums, report.checksums)
         mounter.finish(_DONE, "".join(f"esnode: {note}\n" for note in report.notes))
     except JobHeld as held:
         mounter.finish(_FAILED, str(held))

@@ -244,63 +244,46 @@ def test_a_write_to_a_mounted_file_fails_instead_of_being_lost(user, busy, tmp_p
     assert "Read-only file system: 'config.yaml'" in user.job("logs", job).stdout
 
 
-def with_leftover(folder, script):
-    write_files(folder, {"configs/base.yaml": "base", "run.sh": script})
+def write_untracked_configuration(folder, files):
+    write_files(folder, {"configs/base.yaml": "base", **files})
     commit_all(folder)
-    write_files(folder, {"configs/run.yaml": "leftover\n"})
-    return folder / "configs/run.yaml"
+    write_files(folder, {"configs/run.yaml": "0"})
 
 
 @needs_root
+def test_a_program_gets_untracked_configuration_as_submitted(user, busy, tmp_path):
+    write_untracked_configuration(tmp_path, {"train.py": "print(open('configs/run.yaml').read())"})
+    job, _ = user.submit("--gpus=1", *TRAIN)
+    write_files(tmp_path, {"configs/run.yaml": "next", "go": ""})
+
+    assert last_line(user, job) == "0"
+
+
 @pytest.mark.parametrize(
-    "generate",
+    "count",
     [
-        'FILE=configs/$NAME.yaml; echo $1 > "$FILE"',
-        "(cd configs; echo $1 > $NAME.yaml)",
-        f"{sys.executable} -c \"print('$1', file=open('configs/$NAME.yaml', 'w'))\"",
+        'echo $(($(cat $FILE) + 1)) > "$FILE"',
+        'echo $(($(cat $FILE) + 1)) > new; mv new "$FILE"',
+        f'{sys.executable} count.py "$FILE"',
     ],
-    ids=["variable", "cd", "python"],
+    ids=["redirection", "rename", "python"],
 )
-def test_a_sweep_that_generates_untracked_configuration_runs_each_value(
-    user, busy, tmp_path, generate
+def test_each_job_of_a_shell_script_can_rewrite_untracked_configuration(
+    user, busy, tmp_path, count
 ):
-    generated = with_leftover(tmp_path, f"NAME=run\n{generate}\necho got $(cat configs/$NAME.yaml)")
-    values = ["a", "b", "leftover"]
-    jobs = [user.submit("--gpus=2", "--", "sh", "run.sh", value)[0] for value in values]
+    script = f"NAME=run; FILE=configs/$NAME.yaml\n{count}\necho got $(cat $FILE)"
+    program = "import pathlib, sys\npath = pathlib.Path(sys.argv[1])\n"
+    program += "path.write_text(str(int(path.read_text()) + 1))"
+    write_untracked_configuration(tmp_path, {"run.sh": script, "count.py": program})
+    submitted = user.job("submit", f"--node={HERE}", "--gpus=2", "--", "sh", "run.sh")
+    first = submitted.stdout.split()[1]
+    second, _ = user.submit("--gpus=2", "--", "sh", "run.sh")
     (tmp_path / "go").touch()
 
-    for job, value in zip(jobs, values, strict=True):
-        assert f"got {value}" in user.final_log(job).splitlines()
-    assert generated.read_text() == "leftover\n"
-    replaced = tmp_path.glob(".git/.esnode-*/*.replaced.*")
-    assert sorted(path.read_text() for path in replaced) == ["a\n", "b\n"]
-
-
-@needs_root
-@pytest.mark.parametrize(
-    ("write", "edit", "at_end", "note"),
-    [
-        ("true", "true", "edited", "starts with the submitted version"),
-        ("echo own > $FILE", "true", "own\n", "The version that it replaced is in"),
-        ("echo own > $FILE", "echo later > configs/run.yaml", "later\n", "is not in your folder"),
-    ],
-)
-def test_the_last_writer_of_untracked_configuration_wins(
-    user, busy, tmp_path, write, edit, at_end, note
-):
-    wait = "touch began; until [ -e now ]; do sleep 0.2; done"
-    script = f"NAME=run; FILE=configs/$NAME.yaml; cat $FILE; {write}; {wait}"
-    path = with_leftover(tmp_path, script)
-    job, _ = user.submit("--gpus=1", "--", "sh", "run.sh")
-    write_files(tmp_path, {"configs/run.yaml": "edited", "go": ""})
-    wait_until((tmp_path / "began").exists, seconds=60, why="the start")
-    subprocess.run(f"{edit}; touch now", shell=True, cwd=tmp_path, check=True)
-
-    log = user.final_log(job)
-
-    assert "leftover" in log.splitlines()
-    assert note in log
-    assert path.read_text() == at_end
+    assert "not kept, because shell code may generate it: configs/run.yaml" in submitted.stderr
+    assert (last_line(user, first), last_line(user, second)) == ("got 1", "got 2")
+    assert shown(user, second)["changed_files"] == [f"{tmp_path}/configs/run.yaml"]
+    assert "resume" not in user.job("cancel", "--delete-files", second).stderr
 
 
 def test_a_successor_takes_what_its_predecessor_wrote_unless_its_script_changed(

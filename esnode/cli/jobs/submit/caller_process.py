@@ -8,6 +8,7 @@ from esnode.cli.jobs.submit.command_files import (
     included_files,
     input_files,
     launch_code,
+    may_ignore_failure,
     script_texts,
 )
 from esnode.cli.jobs.submit.kept_projects import CommandFiles
@@ -39,6 +40,7 @@ def add_caller_process(document: SpecDocument, options: SubmitOptions) -> Comman
     modules: list[str] = []
     included: list[str] = []
     code = all_code = ""
+    is_failure_hidden = False
     # In a private directory, only absolute names refer to existing files.
     with contextlib.suppress(OSError), contextlib.chdir(document.get("workdir", "/")):
         scripts = run_scripts(command)
@@ -46,6 +48,7 @@ def add_caller_process(document: SpecDocument, options: SubmitOptions) -> Comman
         included = included_files(command)
         modules = [] if scripts else python_modules(command)
         code = launch_code(command)
+        is_failure_hidden = may_ignore_failure(command, scripts)
         all_code = without_comments("\n".join(script_texts(command)))
     caller = CallerProcess(
         umask=PRIVATE_UMASK if options.get("private_defaults") else _umask(),
@@ -62,7 +65,7 @@ def add_caller_process(document: SpecDocument, options: SubmitOptions) -> Comman
     contents = {path: data for path in compared if (data := read_small_file(path)) is not None}
     stored = [] if options.get("live_files") else scripts
     document["environment"] |= file_variables(contents, stored, document)
-    return CommandFiles(scripts, named, code, modules, included)
+    return CommandFiles(scripts, named, code, modules, included, is_failure_hidden)
 
 
 def _umask() -> int:

@@ -17,6 +17,9 @@ from esnode.jobs.process.runnable import local_scripts
 
 _SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
 _OTHER_LANGUAGES = (".py", ".R", ".r", ".jl")
+_GOES_ON = re.compile(r"[;\n]|\|\||\|.*&&|(?<![&<>|])&(?![&>])")
+"""The operators after which a shell runs the next command whatever the last one's result. A pipe
+hides the failure of its first program from a later `&&`."""
 _INPUT_NAME = re.compile(
     r"(?i)\.(py|sh|bash|R|jl|js|pl|ipynb|ya?ml|toml|json|jsonnet|ini|cfg|conf|gin|env)$"
 )
@@ -53,6 +56,18 @@ def launch_code(command: Sequence[str]) -> str:
     """Return the command line and its shell scripts as one text, with their arguments filled in."""
     scripts = {path: without_comments(text) for path, text in shell_code(command).items() if path}
     return without_comments(code_with_arguments(command, scripts))
+
+
+def may_ignore_failure(command: Sequence[str], scripts: Sequence[str]) -> bool:
+    """Whether the command runs a shell script, or shell code that goes on after a failure.
+
+    What a script contains does not count: `set -e` has too many exceptions.
+    """
+    return (
+        any(path for path in shell_code(command))
+        or not all(path.endswith(_OTHER_LANGUAGES) for path in scripts)
+        or any(map(_GOES_ON.search, shell_scripts(command)))
+    )
 
 
 def input_files(command: Sequence[str]) -> list[str]:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
+from esnode.base.inputs.errors import shortened_list
 from esnode.cli.jobs.submit.caller_directory import local_references
 from esnode.cli.jobs.submit.run_scripts import INLINE_CODE
 from esnode.client import AgentEndpoint
@@ -40,6 +41,8 @@ class CommandFiles(NamedTuple):
     """As `python_modules` returns them, for a command without a script."""
     included: Sequence[str] = ()
     """The files that the command names as `@FILE`."""
+    may_ignore_failure: bool = False
+    """A shell may go on after one of its commands has failed."""
 
 
 class Draft(NamedTuple):
@@ -124,13 +127,18 @@ class _StoredProject:
         named: set[str] = set()
         modules: set[str] = set()
         included: set[str] = set()
+        is_failure_hidden = False
         for files in jobs:
+            is_failure_hidden |= files.may_ignore_failure
             included.update(files.included)
             scripts.update(files.scripts)
             named.update(files.named)
             modules.update(files.modules)
         try:
-            self._selection = select_files(folder, scripts, named, modules, included)
+            # After a refused write, a shell would go on and succeed with the leftover's values.
+            self._selection = select_files(
+                folder, scripts, named, modules, included, keeps_generated=not is_failure_hidden
+            )
         except OSError as error:
             self._selection, self._problem = _NO_FILES, str(error.strerror)
 
@@ -150,6 +158,8 @@ class _StoredProject:
             reason = f"esnode cannot store the project: {self._problem}"
         keeps_files = keeps_files and recording is not None and bool(recording.files)
         note = "" if keeps_files or not files.named else _note(files, reason)
+        if keeps_files and self._selection.left_out:
+            note = _note_on_left_out(self._selection.left_out)
         if recording is None:
             if needs_marker:
                 note = note or f"{reason}."
@@ -237,6 +247,14 @@ class _StoredProject:
                 paths.add(path)
                 path = os.path.dirname(path)
         return paths
+
+
+def _note_on_left_out(names: Sequence[str]) -> str:
+    return (
+        "untracked configuration is not kept, because shell code may generate it: "
+        f"{shortened_list(names, is_literal=True)}. To have it kept, run `git add` on it. "
+        "If it is generated, have git ignore it."
+    )
 
 
 def _note(files: CommandFiles, reason: str) -> str:

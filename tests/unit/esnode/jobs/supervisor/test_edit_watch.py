@@ -25,7 +25,7 @@ def start(watch, folder, changed=()):
     write_files(folder, {"a.py": "old", "b.py": "old", CHANGED_FILE: json.dumps(changed)})
     watch.begin()
     with open(watch.new_record(), "w", encoding="ascii") as record:
-        json.dump([{f"{folder}/{name}.py": checksum_of(b"old") for name in "ab"}, []], record)
+        json.dump({f"{folder}/{name}.py": checksum_of(b"old") for name in "ab"}, record)
         record.flush()
         watch.hand_over(record.fileno(), has_mounts=False)
 

@@ -110,6 +110,36 @@ def test_a_tracked_file_that_jobs_may_write_is_not_kept_for_a_mention_in_a_scrip
     assert kept(tmp_path, "bash", "run.sh") == {"train.py", "run.sh"}
 
 
+@pytest.mark.parametrize(
+    ("command", "is_kept"),
+    [
+        (["python", "train.py", "experiment=mine"], True),
+        (["python", "train.py", "tags=a;b"], True),
+        (["bash", "-c", "cd . && python train.py experiment=mine 2>&1 | tee log"], True),
+        (["sh", "run.sh", "configs/mine.yaml"], True),
+        (["sh", "run.sh"], False),
+        (["./run"], False),
+        (["sh", "-c", "python generate.py; python train.py"], False),
+        (["sh", "-c", "python generate.py\npython train.py"], False),
+        (["sh", "-c", "python generate.py | cat && python train.py"], False),
+        (["sh", "-c", "python generate.py & python train.py"], False),
+        (["sh", "-c", "(python generate.py || true) && python train.py"], False),
+    ],
+)
+def test_untracked_configuration_is_kept_unless_a_shell_could_hide_a_refused_write(
+    tmp_path, command, is_kept
+):
+    scripts = dict.fromkeys(["run.sh", "run"], "#!/bin/sh\npython train.py")
+    write_files(tmp_path, {"train.py": "", "generate.py": "", "configs/base.yaml": "", **scripts})
+    commit_all(tmp_path)
+    write_files(tmp_path, {"configs/mine.yaml": ""})
+
+    names = kept(tmp_path, *command)
+
+    assert {"train.py", "configs/base.yaml"} <= names
+    assert ("configs/mine.yaml" in names) is is_kept
+
+
 def test_a_tracked_file_of_arguments_is_kept(tmp_path):
     write_files(tmp_path, {"train.py": "", "args.txt": ""})
     commit_all(tmp_path)
