@@ -346,11 +346,25 @@ def parsable_submission(lab):
     assert "did you mean n2?" in lab.run("n1", "job submit --node n2.lab -- true").output
 
 
+def different_clocks(lab):
+    """A new failure counts although another node's clock is three hours ahead."""
+    lab.life.servers["n1"].job_clock_offset_seconds = 3 * 3600
+    failed = lab.submit("n2", "first", "--node n2")
+    other = lab.submit("n1", "second", "--node n1")
+    lab.end(failed, is_failure=True)
+    lab.end(other)
+
+    for node in "n1", "n2", "n3":
+        done = lab.run(node, "job wait --me")
+        assert (done.exit_code, failed in done.stdout) == (1, True), done.output
+
+
 SCENARIOS = (
     corrected_job,
     failure_before_the_wait,
     default_names,
     earlier_sweep,
+    different_clocks,
     library_and_changes,
     many_of_one_name,
     job_on_a_silent_node,

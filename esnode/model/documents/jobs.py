@@ -549,6 +549,8 @@ class JobRecord(JobSummary):
     """The number of starts before the job last arrived on the node."""
     is_recovered: NotRequired[bool]
     """The job arrived from a node that was declared powered off."""
+    clock_unix_seconds: NotRequired[float]
+    """The time on the node's clock when the node gave this record."""
 
 
 class FoundJob(JobRecord):
@@ -596,6 +598,8 @@ class FoundJobs(TypedDict):
     """That is because its cluster service is still starting."""
     is_discovering: bool
     """The agent has just started, and does not know all members yet."""
+    clock_unix_seconds: NotRequired[float]
+    """The time on the agent's clock when the query began."""
 
 
 class JobLocation(JobIdentity):

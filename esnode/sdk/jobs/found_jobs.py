@@ -70,6 +70,8 @@ class LocatedJob:
     """By node ID."""
     other_user: str = ""
     """The job's user, unless that is the caller."""
+    found_unix_seconds: float | None = None
+    """When the query began, on the clock of the agent that asked the nodes; None if unknown."""
 
     @property
     def label(self) -> str:
@@ -168,6 +170,7 @@ def located_jobs(
             unreachable=unreachable,
             node_names=found["names"],
             other_user="" if user_of(last) == found["caller"] else user_of(last),
+            found_unix_seconds=found.get("clock_unix_seconds"),
         )
         jobs.append(job)
     return jobs

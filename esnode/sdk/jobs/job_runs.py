@@ -2,14 +2,15 @@
 
 import math
 from datetime import datetime
+from typing import cast
 
 from esnode.client import AgentRefused, AgentUnreachable
 from esnode.jobs.model.caller import caller_process
 from esnode.jobs.model.program import default_name
 from esnode.jobs.model.variables import variables_digest
-from esnode.model.documents.jobs import AnyJob
+from esnode.model.documents.jobs import AnyJob, JobRecord
 from esnode.model.job_states import UNSUCCESSFUL_JOB_STATES
-from esnode.sdk.jobs.found_jobs import LocatedJob
+from esnode.sdk.jobs.found_jobs import QUERY_SECONDS, JobNode, LocatedJob
 from esnode.sdk.jobs.jobs import fetch_job
 from esnode.sdk.jobs.run_selection import Recipe, Run, RunSelection
 
@@ -35,6 +36,32 @@ def run_of(row: AnyJob, *, is_unfinished: bool) -> Run:
         is_unsuccessful=is_cancelled or (not is_unfinished and state in UNSUCCESSFUL_JOB_STATES),
         is_cancelled=is_cancelled,
     )
+
+
+def on_one_clock(run: Run, job: LocatedJob) -> Run:
+    """Convert a run's times to the clock of the agent that asked the nodes.
+
+    The job's first node dated the submission, and its owner dated the end. Without the conversion,
+    a new failure on a node whose clock is behind would count as old, or as corrected.
+    """
+    if (now := job.found_unix_seconds) is None:
+        return run
+    first = job.nodes[0]
+    origin_id = first.record.get("from_node") or first.node_id
+    origin = next((node for node in job.nodes if node.node_id == origin_id), None)
+    submitted = run.submitted_seconds - _lead_seconds(origin, now)
+    if not run.submitted_seconds or submitted > now + QUERY_SECONDS:
+        submitted = 0.0  # unknown, so this run makes no other run old, and corrects none
+    ended = run.ended_seconds - _lead_seconds(job.owner, now)
+    return run._replace(submitted_seconds=submitted, ended_seconds=ended)
+
+
+def _lead_seconds(node: JobNode | None, now: float) -> float:
+    """Return how far a node's clock is ahead; 0 if unknown, or if a slow answer may explain it."""
+    if node is None or node.is_unreachable:
+        return 0.0
+    lead = cast("JobRecord", node.record).get("clock_unix_seconds", now) - now
+    return lead if abs(lead) > QUERY_SECONDS else 0.0
 
 
 def fetch_recipe(job: LocatedJob) -> Recipe | None:

@@ -12,7 +12,7 @@ from esnode.jobs.model.name_patterns import matches_name
 from esnode.model.job_states import Phase
 from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.found_jobs import LocatedJob
-from esnode.sdk.jobs.job_runs import fetch_recipe, run_of, selection_notes
+from esnode.sdk.jobs.job_runs import fetch_recipe, on_one_clock, run_of, selection_notes
 from esnode.sdk.jobs.job_selection import select_own_with_ended
 from esnode.sdk.jobs.run_selection import select_runs
 
@@ -30,7 +30,10 @@ def select_for_resume(session: Session, patterns: Sequence[str]) -> ResumeSelect
     """Return the caller's matching jobs that ended without success, and can be resumed."""
     matching, unreachable = select_own_with_ended(session, patterns)
     by_id = {job.row["id"]: job for job in matching}
-    runs = [run_of(row, is_unfinished=row["phase"] != Phase.ENDED) for row, _ in by_id.values()]
+    runs = [
+        on_one_clock(run_of(row, is_unfinished=row["phase"] != Phase.ENDED), located)
+        for row, located in by_id.values()
+    ]
     recipe_of = cache(lambda run: fetch_recipe(by_id[run.id].located))
     failed_ids = set()
     notes = []

@@ -23,7 +23,7 @@ _LOOP_SECONDS = 5.0
 
 
 class Run(NamedTuple):
-    """One job of the user. Times are seconds of the Unix clock."""
+    """One job of the user. Times are Unix seconds, on the same clock for all runs."""
 
     id: str
     name: str

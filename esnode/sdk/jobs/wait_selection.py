@@ -24,7 +24,7 @@ from esnode.model.job_states import OPEN_PHASES, UNSUCCESSFUL_JOB_STATES, JobSta
 from esnode.sdk.base.errors import Rejected, TimedOut, Unreachable
 from esnode.sdk.base.session import Session
 from esnode.sdk.jobs.found_jobs import LocatedJob, find_jobs, located_jobs, query_of, silent_names
-from esnode.sdk.jobs.job_runs import fetch_recipe, run_of, selection_notes
+from esnode.sdk.jobs.job_runs import fetch_recipe, on_one_clock, run_of, selection_notes
 from esnode.sdk.jobs.job_search import check_not_held, locate_job, search_jobs
 from esnode.sdk.jobs.jobs import only_job
 from esnode.sdk.jobs.run_selection import Recipe, Run, RunSelection, select_runs
@@ -120,7 +120,9 @@ def _select(jobs: Sequence[_OwnJob], *, skips_cancelled: bool) -> RunSelection:
         job = by_id[run.id]
         return None if job.silent_node else fetch_recipe(job.located)
 
-    runs = [run_of(job.row, is_unfinished=job.is_unfinished) for job in jobs]
+    runs = [
+        on_one_clock(run_of(job.row, is_unfinished=job.is_unfinished), job.located) for job in jobs
+    ]
     return select_runs(runs, recipe_of, skips_cancelled=skips_cancelled)
 
 

@@ -80,6 +80,7 @@ def _describe(work: WorkloadManager, job: Job) -> JobRecord:
         "to_node_id": job.to_node or None,
         "earlier_attempts": job.earlier_attempts,
         "is_recovered": job.is_recovered,
+        "clock_unix_seconds": work.deps.unix_clock(),
     }
 
 
@@ -108,6 +109,7 @@ class JobFinder:
             "warning": self.listing.why_only_local(),
             "is_starting": own is None and refusal_code(self.peers.why_not_now()) == "starting",
             "is_discovering": self.listing.is_discovering(),
+            "clock_unix_seconds": self.work.deps.unix_clock(),
         }
         name = own.name if own else socket.gethostname().lower()
         _add(
