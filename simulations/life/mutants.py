@@ -41,6 +41,14 @@ _COPIES = "esnode.insights.accounting.copies"
 _FILE_INDEX = f"{_COPIES}.selection:FileIndex"
 
 
+def _forget_file_owners() -> None:
+    def without_owners(init: Callable[..., None], index: Any, pages: Mapping[str, Any]) -> None:
+        init(index, pages)
+        index.owners.clear()
+
+    _wrap(f"{_FILE_INDEX}.__init__", without_owners)
+
+
 def _count_copies_of_older_agents() -> None:
     def only_named_files(init: Callable[..., None], index: Any, pages: Mapping[str, Any]) -> None:
         init(index, pages)
@@ -378,8 +386,7 @@ MUTANTS: Mapping[str, Mutant] = {
         inject=_returning("esnode.insights.accounting.recorder:UsageRecorder._note_loss", None),
     ),
     "usage-copy-beside-its-file": Mutant(
-        summary="a report counts a copy although its node answers",
-        inject=lambda: patch(f"{_FILE_INDEX}.ownerless", lambda index: [*index._copies.values()]),
+        summary="a report counts a copy although its node answers", inject=_forget_file_owners
     ),
     "rolled-back-usage-twice": Mutant(
         summary="a report counts the copy of an older agent, which does not name its file",
@@ -464,7 +471,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "time-limit-is-no-end": Mutant(
         summary="--after-any waits for a job that was stopped at its time limit",
-        inject=_returning("esnode.jobs.cluster.recovery.reclaim:is_limit_reason", False),
+        inject=_returning("esnode.jobs.cluster.recovery.reclaim:limit_reason", None),
     ),
     "backup-misses-update": Mutant(
         summary="an update does not renew the job's backup", inject=_back_up_no_update
