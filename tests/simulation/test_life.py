@@ -184,7 +184,7 @@ FAULTS = {
     "at-most-per-node": (TWO_NODES, "wait 3; limited-sweep n1 0 none", "at-most"),
     "silent-jobs-uncounted": (TWO_NODES, "wait 3; limited-sweep n1 0 agent-down", "at-most"),
     "silent-jobs-forgotten": (TWO_NODES, "wait 3; limited-sweep n1 0 both-down", "at-most"),
-    "shared-room-unordered": (THREE_NODES, "wait 3; mixed-queue n1 1 none", "queue-order"),
+    "shared-room-unordered": (THREE_NODES, "wait 3; mixed-queue n1 5 none", "queue-order"),
     "new-shared-gpu-unordered": (THREE_NODES, "wait 3; mixed-queue n1 3 none", "queue-order"),
     "time-limit-is-no-end": (THREE_NODES, "wait 3; mixed-queue n1 1 none", "queue-order"),
     "retry-moves-early": (THREE_NODES, "wait 3; mixed-queue n1 0 none", "early-start"),
