@@ -19,7 +19,7 @@ _Steps = Iterator[str]
 def with_preconditions(life: Cluster, step: Step, *, repairs: bool = False) -> Iterator[Step]:
     """Yield the steps that an operation needs, then the operation. Apply each before the next.
 
-    With `repairs`, partitions end and stopped agents start first.
+    With `repairs`, partitions end and stopped agents start first, and `_REPAIRS` are made.
     """
     name, *values = step
     choices = OPERATIONS[name].choices
@@ -33,8 +33,9 @@ def with_preconditions(life: Cluster, step: Step, *, repairs: bool = False) -> I
                 return
             arguments[parameter] = fitting[NODES.index(value) % len(fitting)]
     needs = _NEEDS.get(name, ())
-    ordered_needs = (_key, _connected, *needs, _connected) if repairs else (_key, *needs)
-    for need in ordered_needs:
+    if repairs:
+        needs = (_connected, *_REPAIRS.get(name, ()), *needs, _connected)
+    for need in (_key, *needs):
         for text in need(life, arguments):
             yield tuple(text.split())
     yield (name, *(arguments[parameter] for parameter in choices))
@@ -69,6 +70,13 @@ def _connected(life: Cluster, arguments: _Arguments) -> _Steps:
         yield "heal"
         yield "wait 3"
     if not all(map(life.is_current, life.servers.values())):
+        yield "wait 3"
+
+
+def _upgraded(life: Cluster, arguments: _Arguments) -> _Steps:
+    """No agent reports an older version."""
+    for name in [name for name, server in life.servers.items() if server.old_version]:
+        yield f"switch-version {name}"
         yield "wait 3"
 
 
@@ -404,3 +412,6 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
         _after("policy {node} 300", lambda life, node: node in life.expected.policies),
     ),
 }
+_REPAIRS = {"outlive": (_upgraded,)}
+"""Faults that end only for a due operation that was skipped. `switch-version` is due in the same
+seeds as `outlive`."""

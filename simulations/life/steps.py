@@ -82,6 +82,9 @@ _OPENING_RATIO = 0.8
 _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)
 _TURN_SEEDS = 20
 """Each operation is due once in this many consecutive seeds, whatever their features."""
+_EXTRA_TURNS = {11: "boot-without-gpu"}
+"""By `seed % _TURN_SEEDS`. This operation needs two GPUs per server, which seeds 11 and 31 have,
+but not seeds 1 and 21, in which it is due."""
 _OPENING_TURNS = (
     "handover", "crash-migration", "lose-reader", "fork-budget", "switch-mode", "blackout",
     "lose-pdu", "crash-migration", "shutdown", "",
@@ -113,7 +116,10 @@ def due_steps(seed: int) -> list[Step]:
     rng = random.Random(f"{seed}/turns")
     names = [name for name in OPERATIONS if (seed + crc32(name.encode())) % _TURN_SEEDS == 0]
     rng.shuffle(names)
-    return [_draw_step(name, rng) for name in names if name not in ("wait", *_OPENING_TURNS)]
+    steps = [_draw_step(name, rng) for name in names if name not in ("wait", *_OPENING_TURNS)]
+    if extra := _EXTRA_TURNS.get(seed % _TURN_SEEDS):
+        steps.insert(0, _draw_step(extra, rng))  # a life takes its due steps from the end
+    return steps
 
 
 def opening_steps(seed: int) -> list[Step]:
