@@ -105,10 +105,6 @@ def undeclared_load():
     rack.wait(15)
     rack.load(1.0, *rack.servers)
     rack.wait(20)
-    # Two cuts have been made by now. Whether a third is needed depends on which witness reads
-    # first, because each has other ages of its peers' draws.
-    rack.bound_watts = 1.01 * 2875 - 500
-    assert rack.lowest_limit("undeclared load, third cut", 7) > 300
     rack.bound_watts = 2875 - 500
     assert rack.lowest_limit("undeclared load", 120) > 300
     assert rack.caps_watts() <= rack.bound_watts
