@@ -16,11 +16,10 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.power.domain_ids import rack_domain_id
 from cluster.power.ledger.domain_config import DomainConfig
-from cluster.power.meter import MeteredDraw, MeterReport, MeterState
+from cluster.power.meter import AGE_SECONDS_MAX, MeteredDraw, MeterReport, MeterState
 from cluster.power.units import PowerDomainId
 from cluster.status.conditions import Condition, ConditionKind
 from cluster.status.model import NodeState
-from esnode.model.feedback import RACK_METER
 from esnode.model.readings.power import ChassisPowerReading
 from esnode.model.readings.sample import Reading, Sample
 from esnode.model.readings.snapshot import Snapshot
@@ -346,8 +345,12 @@ class MeterService:
             )
 
     def _own_state(self, snapshot: Snapshot, gossiped: RackNode | None) -> NodeState:
-        """Return this node's gossip state, with its newest draw and meter readings."""
-        if gossiped and gossiped.state.power_draw_source == RACK_METER:
+        """Return this node's gossip state, with its newest meter readings.
+
+        The gossiped draw follows the GPUs at once, whereas telemetry's can trail them by a BMC's
+        whole period. Only a node that does not gossip uses telemetry's.
+        """
+        if gossiped and gossiped.age_seconds <= AGE_SECONDS_MAX:
             return replace(gossiped.state, meters=self.reports)
         draw = snapshot.power.node
         return replace(
