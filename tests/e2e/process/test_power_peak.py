@@ -11,6 +11,7 @@ import pytest
 
 from esnode.drivers.simulated.demand_traces import DemandTrace, TraceColumn, write_demand_trace
 from esnode.drivers.simulated.machine import LoadSet
+from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.drivers.simulated.store import Store
 from simulations.replay import demand_score
 from tests.support.builders.demand_traces import demand_file
@@ -62,19 +63,34 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
             cap = rack.power(name)["cap"]
             return (cap["in_force_watts"] or 1e9) <= cap["allowance_watts"]
 
+        def fits_at_its_whole_cap(name):
+            cap = rack.power(name)["cap"]
+            peers = (Store(rack.machine_path(peer)).read() for peer in NAMES if peer != name)
+            watts = (cap["in_force_watts"] or 1e9) + sum(map(chassis_power_watts, peers))
+            return watts <= len(NAMES) * cap["allowance_watts"]
+
         rack.run("simulated", "fault", "all", "meter-lost", on=NAMES[1])
         wait_until(
-            lambda: source(NAMES[1]) == "reserve" and is_strict(NAMES[1]),
+            lambda: source(NAMES[1]) == "reserve" and fits_at_its_whole_cap(NAMES[1]),
             seconds=60,
-            why="the busy node without a meter falls back to its strict share",
+            why="the busy node without a meter takes only what its peers leave unused",
         )
         wait_until(
             lambda: "no meter on 1" in rack.run("power", "status"),
             seconds=30,
             why="a peer knows the reason",
         )
+        # Without any meter, no node can show that it leaves a part of its allowance unused.
+        for name in (NAMES[0], NAMES[2]):
+            rack.run("simulated", "fault", "all", "meter-lost", on=name)
+        wait_until(
+            lambda: all(source(name) == "reserve" and is_strict(name) for name in NAMES),
+            seconds=60,
+            why="the busy nodes without a meter fall back to their strict shares",
+        )
 
-        rack.run("simulated", "fault", "all", "clear", on=NAMES[1])
+        for name in NAMES:
+            rack.run("simulated", "fault", "all", "clear", on=name)
         allowance = rack.power(NAMES[0])["cap"]["allowance_watts"]
         # The two peers make up for the silent node's recent cap above its allowance.
         wait_until(
