@@ -1,10 +1,14 @@
 """Names the processes that still ran when a job's command exited, and that were then stopped."""
 
+from esnode.jobs.hook.esnode_hook.process_tree import is_exiting
+
 _NAMES_MAX = 5
 
 
 def process_name(pid: int) -> str:
-    """Return a process's name; empty if it has exited. Its arguments may be secret."""
+    """Return a process's name; empty if it has begun to exit. Its arguments may be secret."""
+    if is_exiting(pid):
+        return ""
     try:
         with open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as file:
             return "".join(filter(str.isprintable, file.read()))

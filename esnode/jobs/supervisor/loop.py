@@ -467,6 +467,8 @@ class JobSupervisor:
                 or roles.ignores(pid, self.stop_signal)
             )
             is_session = roles.descends_from(pid, self._session_pids)
+            # The name is read last. A helper that began to exit meanwhile has lost the command line
+            # and the descriptors that show its role, but then it has no name either.
             if (is_kill or not is_helper) and not is_session and (name := process_name(pid)):
                 self._abandoned[pid] = name
 

@@ -1,12 +1,16 @@
 """A job's record and log name the processes that the agent stopped when its command exited."""
 
+import os
+import subprocess
 import sys
+import time
 
 import pytest
 
 from esnode.jobs.model.outcome import attempt_end_record
 from esnode.jobs.model.records import Result
 from esnode.jobs.process.runner import end_of
+from esnode.jobs.supervisor.abandoned import process_name
 from tests.support.harness.jobs.job_processes import bench
 
 AWAIT_EXEC = 'until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done'
@@ -15,6 +19,27 @@ POOL = """
 import multiprocessing
 with multiprocessing.get_context({!r}).Pool(1) as pool:
     print(pool.map(abs, [1]))
+"""
+SLOW_EXIT = """
+import mmap, os, sys, tempfile, threading
+file = tempfile.TemporaryFile()
+os.write(file.fileno(), bytes(1 << 22))
+# The kernel needs a while to unmap these pages, so the test sees the exit in progress.
+flags = mmap.MAP_SHARED | mmap.MAP_POPULATE
+pages = [mmap.mmap(file.fileno(), 0, flags, trackfd=False) for _ in range(2000)]
+for _ in range(int(sys.argv[1])):
+    threading.Thread(target=threading.Event().wait).start()
+input()
+os._exit(0)
+"""
+ONLY_A_THREAD = """
+import ctypes, os, pathlib, threading, time
+if not (child := os.fork()):
+    pathlib.Path("/proc/self/comm").write_text("sleep")
+    threading.Thread(target=time.sleep, args=[600]).start()
+    ctypes.CDLL(None).pthread_exit(None)
+while ") Z " not in pathlib.Path(f"/proc/{child}/stat").read_text():
+    time.sleep(0.01)
 """
 TWO = "the agent stopped 2 processes that were still running: sleep (2)"
 ONE = "the agent stopped 1 process that was still running: sleep"
@@ -39,6 +64,7 @@ ONE = "the agent stopped 1 process that was still running: sleep"
         ),
         pytest.param([sys.executable, "-c", POOL.format("spawn")], "", id="resource tracker"),
         pytest.param([sys.executable, "-c", POOL.format(None)], "", id="fork server"),
+        pytest.param([sys.executable, "-c", ONLY_A_THREAD], ONE, id="main thread has exited"),
     ],
 )
 def test_job_succeeds_and_names_what_was_stopped(tmp_path, groups, command, named):
@@ -61,3 +87,21 @@ def test_processes_of_a_stopped_job_are_not_named(tmp_path):
         jobs.adapter.stop(job)
 
         assert jobs.wait_for_end(job).abandoned == ""
+
+
+@pytest.mark.parametrize("thread_count", [0, 4])
+def test_a_process_that_is_exiting_is_not_named(thread_count):
+    """Without its program and command line, a fork server would pass for the user's process."""
+    command = [sys.executable, "-c", SLOW_EXIT, str(thread_count)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0) as process:
+        name_before = process_name(process.pid)
+        process.stdin.write(b"\n")
+        while os.path.exists(f"/proc/{process.pid}/exe"):
+            time.sleep(0.001)
+        name_while_exiting = process_name(process.pid)
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        name_of_zombie = process_name(process.pid)
+
+    assert process.returncode == 0
+    assert name_before
+    assert (name_while_exiting, name_of_zombie) == ("", "")

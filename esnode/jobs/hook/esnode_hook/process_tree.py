@@ -17,8 +17,12 @@ _PARENT = 1
 _FLAGS = 6
 _THREAD_COUNT = 17
 _START_TICKS = 19
+_PENDING_SIGNALS = 28
 _FORKED_WITHOUT_EXEC = 0x40
 """Source: PF_FORKNOEXEC in linux/sched.h."""
+_EXITING = 0x4 | 0x400
+"""Source: PF_EXITING and PF_SIGNALED in linux/sched.h."""
+_SIGKILL_MASK = 1 << 8
 
 ProcessSet = dict[int, int]
 """Processes by pid, with their start in the kernel's ticks."""
@@ -38,6 +42,23 @@ def has_exited(fields: list[bytes]) -> bool:
     if len(fields) <= _START_TICKS:
         return True
     return fields[_STATE] in b"ZX" and int(fields[_THREAD_COUNT]) <= 1
+
+
+def is_exiting(pid: int) -> bool:
+    """Return whether a process has exited, or the kernel is ending all of its threads.
+
+    A program can run on after its main thread's exit. When the whole program exits, the kernel
+    sends SIGKILL to its other threads.
+    """
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+    except OSError:
+        return True
+    return all(
+        int(fields[_FLAGS]) & _EXITING or int(fields[_PENDING_SIGNALS]) & _SIGKILL_MASK
+        for thread in threads
+        if (fields := stat_fields(f"{pid}/task/{thread}"))
+    )
 
 
 def start_ticks(pid: int, proc: str = "/proc") -> int:
