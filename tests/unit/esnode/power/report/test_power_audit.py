@@ -18,11 +18,18 @@ def audit_in(folder: Path) -> PowerAudit:
     return PowerAudit(folder, lambda: 1_800_000_000.0)
 
 
+def ends_with_a_line(path: Path) -> bool:
+    try:
+        return path.read_bytes().endswith(b"\n")
+    except FileNotFoundError:
+        return False
+
+
 async def written(audit: PowerAudit) -> None:
+    """Run the writer until its first batch is in the file, which is empty for a moment."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(audit.run)
-        await until(lambda: audit.path.exists() or audit.lost_total > 0)
-        await trio.sleep(0.05)
+        await until(lambda: ends_with_a_line(audit.path))
         nursery.cancel_scope.cancel()
 
 
@@ -51,12 +58,9 @@ async def test_full_audit_log_is_rotated(tmp_path: Path) -> None:
     audit.path.write_bytes(b"x" * (audit_module.BYTES_MAX + 1))
     audit.add("cap")
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(audit.run)
-        await until(lambda: (tmp_path / "audit.jsonl.1").exists())
-        await until(audit.path.exists)
-        nursery.cancel_scope.cancel()
+    await written(audit)
 
+    assert (tmp_path / "audit.jsonl.1").stat().st_size == audit_module.BYTES_MAX + 1
     assert len(audit.path.read_text().splitlines()) == 1
 
 
