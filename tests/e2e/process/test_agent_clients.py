@@ -4,9 +4,11 @@ import os
 import random
 import socket
 import struct
+import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import psutil
@@ -221,6 +223,30 @@ def stalled_reader(agent: AgentProcess, path: bytes) -> socket.socket:
     return client
 
 
+@contextmanager
+def kept_connected(readers: list[socket.socket]) -> Iterator[None]:
+    """Let stalled readers read now and then, before the kernel would drop them.
+
+    On a busy machine, the first would otherwise be gone before the agent has accepted the last.
+    """
+    is_over = threading.Event()
+
+    def read() -> None:
+        while not is_over.wait(WRITE_STALL_SECONDS / 3):
+            for reader in readers:
+                with suppress(BlockingIOError):
+                    for _ in range(256):
+                        os.read(reader.fileno(), 1 << 16)
+
+    with ThreadPoolExecutor(1) as pool:
+        reading = pool.submit(read)
+        try:
+            yield
+        finally:
+            is_over.set()
+        reading.result()
+
+
 @pytest.mark.parametrize(
     ("path", "is_there"),
     [
@@ -239,9 +265,9 @@ def test_stalled_readers_use_little_memory_and_delay_nothing(
     with running_agent(tmp_path, *flags) as agent, ExitStack() as clients:
         assert agent.get("/metrics").status == agent.get("/status").status == 200
         before_mib = agent.resident_mib()
-        for _ in range(STREAMS):
-            clients.enter_context(stalled_reader(agent, path))
-        wait_until(lambda: is_there(agent), seconds=30, why="all clients are there")
+        readers = [clients.enter_context(stalled_reader(agent, path)) for _ in range(STREAMS)]
+        with kept_connected(readers):
+            wait_until(lambda: is_there(agent), seconds=30, why="all clients are there")
 
         latenesses = []
         for _ in range(6):
