@@ -10,7 +10,7 @@ from esnode.jobs.project.store import Store, StoreDamaged
 
 UNUSED_SECONDS = 90 * 86400
 _INTERVAL_SECONDS = 86400
-_LOCK_TRIES = 50
+_LOCK_RETRIES = 50
 _LOCK_RETRY_SECONDS = 0.1
 
 
@@ -40,7 +40,19 @@ def unused_markers(store: Store, origin: str, now_unix_seconds: float) -> set[st
 
 
 def remove_markers(store: Store, markers: Collection[str]) -> None:
-    """Raises `OSError`, and then removes no content; for example while files are being added."""
+    """Raises `OSError`, and then removes no content; for example if the store stays locked.
+
+    This waits up to 5 s for processes that add files, such as the start of a job just submitted.
+    """
+    for _ in range(_LOCK_RETRIES):
+        try:
+            return _lock_and_remove(store, markers)
+        except BlockingIOError:
+            time.sleep(_LOCK_RETRY_SECONDS)
+    return _lock_and_remove(store, markers)
+
+
+def _lock_and_remove(store: Store, markers: Collection[str]) -> None:
     with store.locked(is_pruning=True):
         lists = _lists(store)
         digests = set()
@@ -68,15 +80,8 @@ def adding_contents(store: Store) -> Iterator[None]:
         with store.locked():
             yield
     except OSError:
-        for _ in range(_LOCK_TRIES):
-            try:
-                remove_markers(store, ())
-            except BlockingIOError:  # another process adds contents, and may rely on these
-                time.sleep(_LOCK_RETRY_SECONDS)
-                continue
-            except OSError:
-                pass
-            break
+        with contextlib.suppress(OSError):
+            remove_markers(store, ())
         raise
 
 

@@ -261,8 +261,22 @@ def test_pruning_removes_only_what_old_markers_alone_name(tmp_path):
     assert not unused_markers(store, ORIGIN, UNUSED_SECONDS - 1)
 
 
-def test_nothing_is_pruned_while_files_are_being_added(tmp_path):
+def test_pruning_waits_for_a_job_that_is_starting(tmp_path, monkeypatch):
     store = Store.create(str(tmp_path))
+    old = f"{ORIGIN}-{'0' * 24}"
+    store.write_list(old, {})
+
+    with ExitStack() as start:
+        start.enter_context(store.locked())
+        monkeypatch.setattr(pruning.time, "sleep", lambda _seconds: start.close())
+        remove_markers(store, [old])
+
+    assert old not in os.listdir(store.path)
+
+
+def test_nothing_is_pruned_while_files_are_being_added(tmp_path, monkeypatch):
+    store = Store.create(str(tmp_path))
+    monkeypatch.setattr(pruning.time, "sleep", lambda _seconds: None)
 
     with store.locked():
         store.keep(FileVersion(b"in no list yet", 0), is_tracked=False)
