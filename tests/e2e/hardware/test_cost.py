@@ -2,6 +2,7 @@
 
 import ctypes
 import shutil
+import socket
 import statistics
 import time
 from collections import Counter, defaultdict
@@ -11,7 +12,6 @@ import psutil
 import pytest
 
 from tests.support.harness.agent.agents import ask, wait_until
-from tests.support.harness.third_party.peer_processes import free_port
 
 INTERVAL_SECONDS = 5
 """The agent's default `scrape_interval`. The exporter collects, and all are scraped, as often."""
@@ -29,7 +29,8 @@ def start_exporter(machine):
     program = shutil.which("nvitop-exporter", path=machine.environment["PATH"])
     if program is None:
         pytest.skip("nvitop-exporter is not installed: pip install nvitop-exporter")
-    port = free_port()
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        port = unused.getsockname()[1]
     options = ["--bind-address=127.0.0.1", f"--port={port}", f"--interval={INTERVAL_SECONDS}"]
     exporter = machine.start([program, *options], machine.folder / "exporter.log")
     wait_until(lambda: machine.uuid in ask(port, "/metrics").text, seconds=60, why="the exporter")

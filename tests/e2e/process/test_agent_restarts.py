@@ -1,6 +1,7 @@
 """Restarts, and the one-line errors for a state directory or port that is already in use."""
 
 import json
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -15,7 +16,6 @@ from tests.support.harness.agent.agents import (
     running_agent,
     wait_until,
 )
-from tests.support.harness.third_party.peer_processes import free_port
 
 pytestmark = pytest.mark.process
 
@@ -105,7 +105,8 @@ def test_port_in_use_error_names_the_owning_process(tmp_path: Path) -> None:
 
 
 def test_port_is_reusable_immediately_after_exit(tmp_path: Path) -> None:
-    port = free_port()
+    with socket.create_server(("127.0.0.1", 0)) as reserved:
+        port = reserved.getsockname()[1]
     listen = f"127.0.0.1:{port}"
     for name in ("one", "two"):
         with running_agent(tmp_path, listen=listen, name=name) as agent:

@@ -6,6 +6,7 @@ An efficiency profile is an operator's file of rules, such as power limits for c
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 
@@ -27,7 +28,6 @@ from tests.support.harness.control.policy_agents import (
 )
 from tests.support.harness.hardware.nvml_agents import agent_over
 from tests.support.harness.jobs.job_agents import end_all, submit, wait_for
-from tests.support.harness.third_party.peer_processes import free_port
 from tests.support.programs import progress_job
 
 pytestmark = pytest.mark.process
@@ -196,7 +196,8 @@ def test_a_policy_that_starts_during_a_thermal_limit_restores_the_original(folde
 
 @pytest.mark.slow
 def test_a_job_is_tuned_on_a_replayed_sweep(folder):
-    port = free_port()
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
     sweep = folder / "sweep.csv"
     sweep.write_text(
         "dataset,network,batch_size,optimizer,power_limit,time_per_epoch,average_power\n"

@@ -2,12 +2,12 @@
 
 import re
 import signal
+import socket
 from dataclasses import dataclass
 
 from esnode.jobs.hook.esnode_hook.supervision import REQUEST_FILE
 from tests.support.harness.agent.agents import esnode_command, slowness, wait_until
 from tests.support.harness.gpu_machines.machine import PROGRAMS
-from tests.support.harness.third_party.peer_processes import free_port
 from tests.support.harness.training.training_programs import printed_steps, printed_weights
 
 _RUN_SECONDS = 240
@@ -94,7 +94,8 @@ class Training:
         wait_until(holds, seconds=_RUN_SECONDS, why=why)
 
     def _start(self, command, log):
-        port = free_port()
+        with socket.create_server(("127.0.0.1", 0)) as unused:
+            port = unused.getsockname()[1]
         self._log = log
         self.process = self._machine.start(
             command,
